@@ -45,7 +45,7 @@ pages:
 	tools/setup python python tools/pages
 
 golden:
-	tools/setup python sh -ec 'PAWL_DATA=/nonexistent PYTHONPATH=src:tests python -m support.sim.scenarios'
+	tools/setup python sh -ec 'PYTHONPATH=src:tests python -m support.sim.scenarios'
 
 pictures:
 	tools/setup python python tools/record_demo.py docs/images/demo.svg

@@ -16,9 +16,7 @@ pytest.register_assert_rewrite("support")
 from support import no_skips  # noqa: E402
 from support.postgres import SERVER, Postgres  # noqa: E402
 
-# Release data that the developer has installed must not affect the tests.
-os.environ["PAWL_DATA"] = os.path.join(os.path.dirname(__file__), "no-release-data")
-os.environ["PAWL_KUBECTL"] = ""  # The same applies to the developer's kubectl.
+os.environ["PAWL_KUBECTL"] = ""  # The developer's kubectl must not affect the tests.
 
 settings.register_profile(
     "busy machine", deadline=None, suppress_health_check=[HealthCheck.too_slow]

@@ -49,9 +49,7 @@ meanings are described with each command below.
 | `PAWL_CONFIG` | The path to pawl.yaml, if you do not pass `--config`. |
 | `PAWL_CACHE` | The cache directory. Defaults to `$XDG_CACHE_HOME/pawl` or `~/.cache/pawl`. |
 | `PAWL_SUDO_PASSWORD` | The password for `sudo` on the hosts, if they require one. |
-| `PAWL_DATA` | The data directory. Defaults to `$XDG_DATA_HOME/pawl` or `~/.local/share/pawl`. |
 | `PAWL_KUBECTL` | The kubectl whose version is checked for a plan. If empty, none is checked. |
-| `PAWL_DATA_URL` | The default source for `pawl artifact data update`. |
 | `PAWL_KUBERNETES_RELEASES` | An HTTPS mirror with the layout of `https://dl.k8s.io`. |
 | `PAWL_ETCD_RELEASES` | An HTTPS mirror with the layout of etcd's release downloads. |
 | `PAWL_CONTAINERD_RELEASES` | An HTTPS mirror with the layout of containerd's release downloads. |

@@ -1,6 +1,5 @@
 # Regenerates the release data and proposes it in a pull request (docs/how-to/release-data.md).
-# The repository must allow GitHub Actions to create pull requests. This workflow has no signing key:
-# a maintainer signs the bundle after reviewing the change.
+# The repository must allow GitHub Actions to create pull requests.
 name: release-data
 on:
   schedule:

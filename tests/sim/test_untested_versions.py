@@ -16,8 +16,8 @@ from pawl.core.model.settings.gitops import GitopsConfig
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.model.version import Minor
 from pawl.core.planning import render
-from pawl.core.release_data import bundle
 from pawl.core.release_data.store import default_release_data
+from pawl.core.release_data.table import data_version
 from pawl.simulator.cluster import SimCluster
 from support.sim.harness import virtual
 
@@ -77,7 +77,7 @@ async def test_untested_minors_are_planned_and_run_by_another_worker() -> None:
 async def test_other_release_data_matters_only_if_the_plans_differ() -> None:
     cluster = newest_cluster()
     upgrade_plan = await plan(cluster.session(), Goal(etcd=f"{ETCD}.3", only=("etcd",)))
-    assert upgrade_plan.data_version == bundle.version()
+    assert upgrade_plan.data_version == data_version()
     other = replace(upgrade_plan, data_version=upgrade_plan.data_version + 1)
     rows = tuple(replace(b, files=dict.fromkeys(b.files, "0" * 64)) for b in upgrade_plan.binaries)
     with pytest.raises(Refused, match=r"(?s)PAWL-P006.*PAWL-K010"):

@@ -1,6 +1,6 @@
 """Derive the release data. See docs/how-to/release-data.md.
 
-    python -m tools.release_data update [--minor RELEASE] [--modules-only] [--out FILE]
+    python -m tools.release_data update [--minor RELEASE] [--modules-only]
 
 The stages can also run separately:
 

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import argparse
-import hashlib
 import json
 import subprocess
 import sys
 import time
-from pathlib import Path
 
 from pawl.core.model.version import Version
-from pawl.core.release_data import bundle
 
 from . import sources
 
@@ -30,7 +27,6 @@ def main(argv: list[str]) -> int:
         action="store_true",
         help="do not download checksum files from dl.k8s.io and GitHub",
     )
-    parser.add_argument("--out", type=Path, default=Path("dist/release-data.json"))
     options = parser.parse_args(argv)
 
     stages = [
@@ -53,9 +49,4 @@ def main(argv: list[str]) -> int:
         print(f"== {stage}: {time.monotonic() - started:.0f} s", flush=True)
         if result.returncode:
             return result.returncode
-    content = bundle.pack()
-    options.out.parent.mkdir(parents=True, exist_ok=True)
-    options.out.write_bytes(content)
-    print(f"Release data {bundle.built_in().version}: {options.out}")
-    print(f"SHA-256 {hashlib.sha256(content).hexdigest()}")
     return 0

@@ -12,7 +12,7 @@ from pawl.app.check import waivers
 from pawl.app.cluster import Cluster
 from pawl.core.model.plan import Plan, digest_of
 from pawl.core.model.settings.policy import PolicyConfig
-from pawl.core.release_data import bundle
+from pawl.core.release_data.table import data_version
 
 
 def remember(cluster: Cluster, plan: Plan) -> None:
@@ -38,7 +38,7 @@ def _key(cluster: Cluster, plan: Plan) -> str:
     policy |= {"window": (), "freeze": (), "approvals": sorted({"plan", *config.policy.approvals})}
     inputs = (
         digest_of(plan),
-        bundle.version(),
+        data_version(),
         asdict(config) | {"policy": policy, "web_ui": None},
         waivers.load_if_exists(Path(config.findings.waivers)) if plan.waivers else (),
     )

@@ -27,7 +27,7 @@ from pawl.core.model.text import single_line
 from pawl.core.model.version import Version
 from pawl.core.planning.as_planned import as_planned
 from pawl.core.planning.plan_comparison import differences
-from pawl.core.release_data import bundle
+from pawl.core.release_data.table import data_version
 
 CODE = "PAWL-P006"
 MAX_LISTED_DIFFERENCES = 3
@@ -86,12 +86,11 @@ async def verified_plan(
 
 def _data_mismatch(plan: Plan) -> list[str]:
     """Return an error message if the plan was made with a different version of the release data."""
-    if plan.data_version in (0, bundle.version()):
+    if plan.data_version in (0, data_version()):
         return []
     return [
         f"PAWL-K010 The plan was made with release data {plan.data_version}, and this machine has "
-        f"{bundle.version()}. Install the newer data on both machines with "
-        "`pawl artifact data update`."
+        f"{data_version()}. Install the same version of pawl on both machines."
     ]
 
 

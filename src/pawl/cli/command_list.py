@@ -38,7 +38,7 @@ COMMANDS: tuple[tuple[str, str, str, str], ...] = (
     ("Automate", "gitops", "commands.gitops:app", "Upgrade by pull request."),
     ("Administer", "etcd", "commands.etcd:app", "Save or restore an etcd snapshot."),
     ("Administer", "config", "commands.config:app", "Check pawl.yaml, or set up shell completion."),
-    ("Administer", "artifact", "commands.artifact:app", "Manage binaries and release data."),
+    ("Administer", "artifact", "commands.artifact:app", "Download and manage binaries."),
 )
 GROUPS = tuple(dict.fromkeys(group for group, *_ in COMMANDS))
 
@@ -63,7 +63,6 @@ SUBCOMMANDS = {
         "watch-upgrade": "commands.watch_upgrade:watch_upgrade",
     },
     "config": {"completion": "commands.completion:completion"},
-    "artifact": {"data": "commands.data:app"},
 }
 """The import paths of the subcommands that are loaded on demand, by parent command and name."""
 

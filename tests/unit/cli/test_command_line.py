@@ -213,7 +213,7 @@ def test_broken_pipe_with_short_output_exits_141(argv: list[str]) -> None:
 
 
 @pytest.mark.parametrize(
-    "argv", [["--version"], ["artifact", "data", "status"], ["config", "schema"]]
+    "argv", [["--version"], ["config", "completion", "bash"], ["config", "schema"]]
 )
 def test_full_disk_is_not_reported_as_a_bug(argv: list[str]) -> None:
     with open("/dev/full", "w") as full:
@@ -270,7 +270,6 @@ def test_suggested_command_is_not_wrapped_on_a_narrow_terminal(
 
 TABLES = (
     ["artifact", "list"],
-    ["artifact", "data", "status"],
     ["check", "versions", "--current", "1.36.0"],
 )
 

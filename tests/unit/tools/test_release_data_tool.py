@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from pawl.core.release_data import bundle
 from support.fake_releases import release_server
 from support.paths import ROOT
 
@@ -20,12 +19,8 @@ A, B = "a" * 64, "b" * 64
 
 
 def test_version_was_increased_after_the_last_change_to_a_table() -> None:
-    stamped = json.loads(bundle.MANIFEST.read_bytes())["sha256"]
+    stamped = json.loads(manifest.MANIFEST.read_bytes())["sha256"]
     assert stamped == manifest.digest(), "run `python -m tools.release_data build`"
-
-
-def test_bundle_contains_every_table() -> None:
-    assert set(bundle.DATA.glob("*.json")) - set(bundle.BUILT_IN.values()) == {bundle.MANIFEST}
 
 
 def test_known_checksum_never_changes() -> None:

@@ -22,7 +22,7 @@ import msgspec
 from pawl.check.inventory.images import Image
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.version import Minor, Version, minor_of
-from pawl.core.release_data.bundle import table_json
+from pawl.core.release_data.table import table_json
 
 Basis = Literal["supported", "required", "tested", "client-go"]
 Rule = Literal["", "same-minor", "cloud-controller", "kube-proxy", "independent"]

@@ -13,7 +13,6 @@ import anyio
 import msgspec
 from cyclopts import App, Parameter, validators
 
-from pawl.cli.command_list import add_subcommands
 from pawl.cli.options import ConfigFile, Format, Output
 from pawl.cli.tabular import cell, document, print_table
 from pawl.core.adapters.artifacts.cache import PRUNE_GRACE_SECONDS, EntryUsage
@@ -32,7 +31,6 @@ app = App(
     name="artifact",
     help="Download and cache Kubernetes and etcd binaries, verifying each by its SHA-256.",
 )
-add_subcommands(app)
 
 
 @app.command

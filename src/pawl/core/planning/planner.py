@@ -57,9 +57,9 @@ from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.preflight.pool_sizes import pool_sizes
 from pawl.core.preflight.root_causes import OUTAGES, root_causes, without_undecided_notes
 from pawl.core.preflight.versions import running, version_of
-from pawl.core.release_data import bundle
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.release_data.store import ReleaseData, default_release_data
+from pawl.core.release_data.table import data_version
 from pawl.core.scheduling.step_durations import DurationHistory
 
 
@@ -178,7 +178,7 @@ def plan(
         cluster=state.cluster,
         target=target,
         source=source_of(state),
-        data_version=bundle.version(),
+        data_version=data_version(),
         findings=with_downtime(findings, downtime),
         downtime=downtime,
         rolling_restarts=facts.moves.rolling_restarts if facts.moves else (),

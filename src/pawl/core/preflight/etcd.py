@@ -13,8 +13,9 @@ from pawl.core.model.binaries import WITHOUT_ETCDUTL
 from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts import flags as flag_facts
 from pawl.core.model.version import Minor, Version
-from pawl.core.release_data import bundle, etcd_rules
+from pawl.core.release_data import etcd_rules
 from pawl.core.release_data.etcd_rules import BadRange, Downgrade, Floor, RemovedEtcdFlag
+from pawl.core.release_data.table import table_json
 
 ETCDCTL_RESTORE_REMOVED = Minor(3, 6)
 """The first minor version whose etcdctl cannot restore snapshots (CHANGELOG-3.6)."""
@@ -33,7 +34,7 @@ def snapshot_tools(version: Version) -> tuple[str, ...]:
 @functools.cache
 def rules() -> etcd_rules.EtcdRules:
     """Return the etcd upgrade rules from the release data."""
-    return etcd_rules.decode(bundle.table_json("etcd_rules"))
+    return etcd_rules.decode(table_json("etcd_rules"))
 
 
 def floor_for(into: Minor) -> Floor | None:

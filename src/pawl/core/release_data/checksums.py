@@ -13,7 +13,6 @@ from typing import Annotated
 import msgspec
 
 from pawl.core.model.version import Version
-from pawl.core.release_data import bundle
 from pawl.core.release_data.rows import Row
 from pawl.core.release_data.table import table
 
@@ -39,10 +38,6 @@ class ReleaseChecksums(Row, frozen=True, kw_only=True):
 @functools.cache
 def _checksums_by_release() -> dict[tuple[str, str, str], ReleaseChecksums]:
     rows = table("checksums", ReleaseChecksums)
-    if bundle.installed():  # a bundle can add checksums, but cannot override built-in ones
-        rows += msgspec.json.decode(
-            bundle.BUILT_IN["checksums"].read_bytes(), type=tuple[ReleaseChecksums, ...]
-        )
     return {(row.project, row.version, row.platform): row for row in rows}
 
 

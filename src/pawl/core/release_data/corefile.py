@@ -19,7 +19,7 @@ from collections.abc import Iterator
 import msgspec
 
 from pawl.core.model.version import Version
-from pawl.core.release_data.bundle import table_json
+from pawl.core.release_data.table import table_json
 
 _TOKEN = re.compile(r'"((?:[^"\\]|\\.)*)"|(\S+)')
 

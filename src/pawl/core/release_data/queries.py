@@ -37,7 +37,7 @@ def require_known_minor(release_data: ReleaseData, minor: str) -> str:
             [
                 f"no release data for Kubernetes {normalized}: the data covers "
                 f"{release_data.oldest} to {release_data.newest} (as of {release_data.as_of}). "
-                "Install newer release data with `pawl artifact data update`."
+                "Install a newer version of pawl."
             ],
         )
     return normalized

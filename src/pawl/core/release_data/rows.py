@@ -260,16 +260,6 @@ class Release(Row, frozen=True, kw_only=True):
     latest_released: str = ""
 
 
-class Disagreement(msgspec.Struct, frozen=True, kw_only=True):
-    """A conflict between two release data sources: the rejected value and the value in use."""
-
-    table: str
-    subject: str
-    minor: str
-    rejected: str
-    used: str
-
-
 def minor_sort_key(minor: str) -> tuple[int, int]:
     """Convert a minor version such as "1.25" to the sortable tuple (1, 25).
 

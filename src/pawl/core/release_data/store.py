@@ -1,9 +1,5 @@
 """Provides access to pawl's data about Kubernetes and etcd releases. Each table is decoded on first
-use and merged with the user's corrections.
-
-Reading these tables is the only I/O in the core packages. The data is constant for the lifetime of
-a process (see `pawl.core.release_data.bundle`).
-"""
+use and merged with the user's corrections."""
 
 from __future__ import annotations
 
@@ -19,7 +15,6 @@ from pawl.core.release_data.rows import (
     Configuration,
     Conversion,
     Difference,
-    Disagreement,
     FeatureGate,
     FieldChange,
     Flag,
@@ -63,7 +58,6 @@ class ReleaseData:
     plugins = _lazy_table("plugins", Plugin)
     configurations = _lazy_table("configurations", Configuration)
     in_tree = _lazy_table("in_tree", InTree)
-    disagreements = _lazy_table("disagreements", Disagreement)
     notes = _lazy_table("notes", ReleaseNote)
     """Urgent release notes, oldest release first."""
 
@@ -155,5 +149,5 @@ class ReleaseData:
 
 @functools.cache
 def default_release_data() -> ReleaseData:
-    """Return the built-in or installed release data, without corrections."""
+    """Return the release data, without corrections."""
     return ReleaseData()

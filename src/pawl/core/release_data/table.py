@@ -1,13 +1,13 @@
-"""Decode release data tables, and define the key that identifies each row."""
+"""Read the release data tables, and define the key that identifies each row."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
 
-from pawl.core.release_data.bundle import table_json
 from pawl.core.release_data.rows import (
     Api,
     FeatureGate,
@@ -19,6 +19,8 @@ from pawl.core.release_data.rows import (
 )
 
 T = TypeVar("T")
+DATA = Path(__file__).with_name("data")
+"""The directory of the tables. `importlib.resources` would slow down the start of `pawl lint`."""
 
 KEYS: dict[str, tuple[type[Row], Callable[[Any], str]]] = {
     "apis": (Api, lambda r: f"{r.group}/{r.version}/{r.kind}"),
@@ -30,6 +32,16 @@ KEYS: dict[str, tuple[type[Row], Callable[[Any], str]]] = {
 }
 """The row type and key function of each table that accepts user corrections. A correction replaces
 the row with the same key."""
+
+
+def table_json(name: str) -> bytes:
+    """Return the JSON of one table of the release data."""
+    return (DATA / f"{name}.json").read_bytes()
+
+
+def data_version() -> int:
+    """Return the version of the release data: its build date and a serial number (YYYYMMDDNN)."""
+    return int(msgspec.json.decode(table_json("manifest"))["version"])
 
 
 def table(name: str, kind: type[T]) -> tuple[T, ...]:

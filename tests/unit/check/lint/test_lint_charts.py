@@ -19,11 +19,6 @@ RENDERED = f"---\n# Source: shop/templates/cron.yaml\n{CRONJOB}"
 CHART_YAML = "apiVersion: v2\nname: shop\nversion: 1.0.0\n"
 
 
-@pytest.fixture(autouse=True)
-def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PAWL_CACHE", str(tmp_path / "cache"))
-
-
 def helm(tmp_path: Path, out: str = "", stderr: str = "", code: int = 0) -> str:
     """Create a helm stub that records its arguments and prints the given stdout and stderr."""
     helm_path = tmp_path / "helm"
@@ -179,17 +174,6 @@ def test_fresh_checkout_starts_helm_only_once(tmp_path: Path) -> None:
     )
 
 
-def test_unchanged_chart_is_rendered_from_the_cache(tmp_path: Path) -> None:
-    path, helm_path = chart(tmp_path), helm(tmp_path, RENDERED)
-    found = linted(path, helm_path).findings
-    (tmp_path / "args").unlink()
-    assert linted(path, helm_path).findings == found
-    assert not (tmp_path / "args").exists()
-    Path(path, "values.yaml").write_text("replicas: 2\n")
-    assert linted(path, helm_path).findings == found
-    assert (tmp_path / "args").exists(), "a changed chart must be rendered again"
-
-
 def test_pipe_in_a_chart_does_not_block(tmp_path: Path) -> None:
     path = chart(tmp_path)
     os.mkfifo(Path(path, "values.yaml"))
@@ -215,18 +199,6 @@ def test_charts_are_read_in_the_order_of_their_paths(tmp_path: Path) -> None:
     assert found == [
         f"{name}/{file}" for name in "abc" for file in ("plain.yaml", "shop/templates/cron.yaml")
     ]
-
-
-def test_cache_cleanup_keeps_unrelated_files(tmp_path: Path) -> None:
-    """PAWL_CACHE may point to a directory in which other tools store charts."""
-    kept = tmp_path / "cache" / "charts"
-    kept.mkdir(parents=True)
-    names = ("payments-3.2.1.tgz", "a" * 64, f".{'a' * 64}.{'b' * 12}")
-    for name in names:
-        (kept / name).write_text("")
-        os.utime(kept / name, (0.0, 0.0))
-    linted(chart(tmp_path), helm(tmp_path, RENDERED))
-    assert {p.name for p in kept.iterdir()} & set(names) == {"payments-3.2.1.tgz"}
 
 
 def test_manifests_next_to_a_top_level_chart_are_checked(tmp_path: Path) -> None:

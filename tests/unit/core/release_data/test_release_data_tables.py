@@ -13,6 +13,7 @@ from pawl.core.release_data import queries
 from pawl.core.release_data.corrections import decode_corrections
 from pawl.core.release_data.rows import Api, minor_sort_key
 from pawl.core.release_data.store import ReleaseData, default_release_data
+from pawl.core.release_data.table import table
 from support.paths import ROOT
 
 EXTRACTS = ROOT / "tools" / "release_data" / "extracts"
@@ -160,7 +161,7 @@ def test_gate_uses_its_flag_name_rather_than_its_constant_name() -> None:
     disagreement."""
     assert "CustomCPUCFSQuotaPeriod" in default_release_data().by_gate
     assert "CPUCFSQuotaPeriod" not in default_release_data().by_gate
-    assert any(d.subject == "CPUCFSQuotaPeriod" for d in default_release_data().disagreements)
+    assert any(d["subject"] == "CPUCFSQuotaPeriod" for d in table("disagreements", dict))
 
 
 @pytest.mark.parametrize(

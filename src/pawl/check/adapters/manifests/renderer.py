@@ -22,7 +22,6 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from pawl.check.adapters.manifests.chart_cache import ChartCache, Rendered, cache_key
 from pawl.check.adapters.manifests.charts import PACKAGE_SUFFIX, is_library
 from pawl.core.adapters.call_log import run_logged
 from pawl.core.adapters.documents.trees import Unparsable
@@ -38,6 +37,8 @@ MAX_RELEASE_NAME_LENGTH = 53
 _SOURCE = re.compile(rb"^# Source: [^/\n]+/(\S+)", re.M)
 _MISSING = re.compile(r"missing in charts/ directory: (.+)")
 _DEBUG_HINT = "Use --debug flag"
+Rendered = tuple[list[tuple[str, bytes]], str]
+"""A chart's (template path, document) pairs, and an error message if they are incomplete."""
 
 
 class RenderError(Exception):
@@ -45,16 +46,16 @@ class RenderError(Exception):
 
 
 class HelmExecutionError(RenderError):
-    """Helm failed to start, timed out or was killed. A retry may succeed, so this is not cached."""
+    """Helm failed to start, timed out or was killed."""
 
 
 class Renderer:
-    """Renders Helm charts in parallel, with one helm process per CPU, and caches the output."""
+    """Renders Helm charts in parallel, with one helm process per CPU."""
 
     def __init__(self, helm: str, target: str, served: Sequence[str]) -> None:
         """Create a Helm chart renderer for the Kubernetes minor version `target`, which serves the
         APIs in `served`."""
-        self._helm, self._cache = helm, ChartCache()
+        self._helm = helm
         self._options = ["--include-crds", "--kube-version", f"{target}.0"]
         self._options += [word for name in served for word in ("--api-versions", name)]
         self._pool: ThreadPoolExecutor | None = None
@@ -75,29 +76,21 @@ class Renderer:
         return [(os.path.join(chart, source), text) for source, text in output], why
 
     def end(self) -> None:
-        """Cancel the pending renders and delete expired cache entries."""
+        """Cancel the pending renders."""
         if self._pool is not None:
             self._pool.shutdown(cancel_futures=True)
             self._pool = None
-            self._cache.clean()
 
     def _render(self, chart: str) -> Rendered:
         helm_binary = shutil.which(self._helm)
         if helm_binary is None:
             return [], "is a Helm chart, but helm is not installed to render it"
-        key = cache_key(chart, helm_binary, (_release_name(chart), *self._options))
-        if cached := self._cache.get(key):
-            return cached
         try:
-            output = self._render_uncached(helm_binary, chart)
-        except HelmExecutionError as error:
-            return [], str(error)
+            return self._render_with(helm_binary, chart)
         except RenderError as error:
-            output = [], str(error)
-        self._cache.put(key, output)
-        return output
+            return [], str(error)
 
-    def _render_uncached(self, helm_binary: str, chart: str) -> Rendered:
+    def _render_with(self, helm_binary: str, chart: str) -> Rendered:
         absent = _missing_dependencies(chart)
         if not absent:
             try:

@@ -26,9 +26,8 @@ from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Download, ProgressCallback
 
 UNVERIFIED_REMEDY = (
-    "run `pawl artifact data update`, or put the binaries in a directory with a SHA256SUMS "
-    "file that lists "
-    "their checksums, and specify that directory (artifacts.local, or --from)"
+    "install a newer version of pawl, or put the binaries in a directory with a SHA256SUMS "
+    "file that lists their checksums, and specify that directory (artifacts.local, or --from)"
 )
 """The advice in error messages about binaries that pawl cannot verify."""
 RELEASE_DATA = "the checksum in pawl's release data"

@@ -75,7 +75,6 @@ CODES: dict[str, str] = {
     "PAWL-U021": "Kubespray cannot install the target release",
     "PAWL-K004": "a waiver matches no finding",
     "PAWL-K005": "a waiver has expired",
-    "PAWL-K009": "a release data bundle is older than the data in use",
     "PAWL-K010": "the plan was made with other release data",
 }
 """Maps every finding code to its title. This includes codes that no preflight check reports: the

@@ -55,7 +55,7 @@ def target_known(facts: Facts) -> Iterator[Finding]:
         " and ".join(f"{project} {minor}" for project, minor in unknown.items()),
         f"not covered by the release data (as of {facts.release_data.as_of}), so pawl cannot check "
         "for breaking changes.",
-        f"Install newer data with `pawl artifact data update`, or plan without those checks with "
+        "Install a newer version of pawl, or plan without those checks with "
         f"`pawl plan {options}` (for GitOps, set gitops.allow_untested in pawl.yaml).",
     )
 
@@ -70,6 +70,6 @@ def data_age(facts: Facts) -> Iterator[Finding]:
             "release data",
             f"is from {facts.release_data.as_of}, more than {MAX_AGE_DAYS} days ago. It probably "
             "lacks newer patch releases and known bugs.",
-            "Install newer data with `pawl artifact data update`.",
+            "Install a newer version of pawl.",
             warn=True,
         )
