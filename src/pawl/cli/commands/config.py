@@ -1,4 +1,4 @@
-"""`pawl config`: check pawl.yaml, print its schema and its reference."""
+"""`pawl config`: check pawl.yaml and print its schema."""
 
 from __future__ import annotations
 
@@ -11,12 +11,11 @@ from pawl.app import wiring
 from pawl.cli.command_list import add_subcommands
 from pawl.cli.options import SWITCH, ConfigFile
 from pawl.core.adapters.config import find_config, load_config
-from pawl.core.adapters.config.reference import json_schema
-from pawl.core.adapters.config.reference import reference as reference_text
+from pawl.core.adapters.config.schema import json_schema
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.plural import counted
 
-app = App(name="config", help="Validate pawl.yaml, or print its schema or settings reference.")
+app = App(name="config", help="Validate pawl.yaml, or print its schema.")
 add_subcommands(app)
 
 
@@ -70,16 +69,4 @@ def schema() -> int:
         pawl config schema > pawl.schema.json
     """
     print(json.dumps(json_schema(), indent=2))
-    return 0
-
-
-@app.command
-def reference() -> int:
-    """Print the reference of all settings as Markdown.
-
-    For example:
-
-        pawl config reference | less
-    """
-    print(reference_text(), end="")
     return 0

@@ -11,7 +11,7 @@ import yaml
 
 from pawl.core.adapters.config.fleet import load_fleet
 from pawl.core.adapters.config.load import parse_config
-from pawl.core.adapters.config.reference import json_schema
+from pawl.core.adapters.config.schema import json_schema
 from pawl.core.model.durations import format_duration_setting
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.config import Config

@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 import yaml
+from config_reference import reference
 
 from pawl.core.adapters.config import draft, structure
-from pawl.core.adapters.config.reference import json_schema, reference
+from pawl.core.adapters.config.schema import json_schema
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.config import Config
 from support.paths import ROOT

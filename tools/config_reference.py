@@ -1,4 +1,4 @@
-"""Generates docs/reference/configuration.md and the JSON Schema from the settings structs.
+"""Generates docs/reference/configuration.md from the settings structs.
 
 A struct's docstring describes its section, and the docstring below a field describes that setting.
 A test compares the committed page with this output, so every new setting is documented.
@@ -15,7 +15,7 @@ from typing import Any, get_args, get_type_hints
 import msgspec
 
 from pawl.core.adapters.config import structure
-from pawl.core.model.durations import SETTING_PATTERN, format_duration_setting
+from pawl.core.model.durations import format_duration_setting
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.section import NODE_COUNT_FORMAT, NodeCount
 
@@ -85,33 +85,9 @@ pawl: pawl.yaml:
 ops ALL=(root) NOPASSWD: ALL
 Defaults:ops !requiretty
 ```
-
-The rest of this page is generated from the source code by `pawl config reference`.
 """
 _PAGE_PATH = re.compile(r"docs/([\w/-]+\.md)")
 """Matches the path of a documentation page, which the reference turns into a link."""
-
-
-def json_schema() -> dict[str, Any]:
-    """Return the JSON Schema (draft 2020-12) of pawl.yaml."""
-    schema = msgspec.json.schema(Config)
-    _allow_duration_strings(schema)
-    return {
-        "$schema": "https://json-schema.org/draft/2020-12/schema",
-        "title": "pawl.yaml",
-        **schema,
-    }
-
-
-def _allow_duration_strings(schema: object) -> None:
-    """Extend the type of every duration in a JSON Schema to strings, in place."""
-    if isinstance(schema, dict):
-        if schema.get("pattern") == SETTING_PATTERN:
-            schema["type"] = ["number", "string"]
-        schema = list(schema.values())
-    if isinstance(schema, list):
-        for child in schema:
-            _allow_duration_strings(child)
 
 
 def reference() -> str:
