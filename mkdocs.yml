@@ -61,7 +61,7 @@ nav:
           - how-to/lint.md
           - how-to/scan.md
           - how-to/inventory.md
-          - how-to/watch.md
+          - how-to/notifications.md
       - Upgrade:
           - how-to/rehearse.md
           - how-to/runbook.md

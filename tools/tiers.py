@@ -218,7 +218,7 @@ SHARDS = {
         "Scans, findings and release data, compared with real API servers",
         parallel_labs=_labs(
             *("scan", "fix_against_api_servers", "findings", "flag_validation"),
-            *("inventory_and_watch", "release_data_against_binaries"),
+            *("inventory_and_notify", "release_data_against_binaries"),
         ),
     ),
     "rehearsal": Tier(

@@ -35,7 +35,7 @@ WITH_SETTINGS = (
     ("plan", "--to", "1.37.0"),
     ("check", "changelog", "1.36", "1.37", "--source", "."),
     ("check", "versions"),
-    ("check", "watch", "--once", "--dry-run", "--to", "1.37"),
+    ("check", "scan", "--notify", "--dry-run", "--to", "1.37"),
 )
 """Commands that need a pawl.yaml. Its hosts refuse connections, so only the API is available."""
 ALLOWED_PATH = re.compile(
@@ -70,7 +70,10 @@ def settings(directory: Path, port: int, closed: int) -> Path:
         "etcd": {"ca": str(authority.ca), "cert": str(crt), "key": str(key), "client_port": closed},
         "api": {"endpoint": f"https://127.0.0.1:{port}", "port": port, "kubeconfig": "kubeconfig"},
         "state": "state",
+        "notifiers": [{"name": "chat", "kind": "slack", "url_env": "UNUSED"}],
+        "findings": {"owners": "owners.yaml"},
     }
+    (directory / "owners.yaml").write_text("default: [{notifier: chat}]")
     path = directory / "pawl.yaml"
     path.write_text(json.dumps(config))
     return path

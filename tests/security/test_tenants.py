@@ -6,8 +6,8 @@ import pytest
 
 from pawl.check.adapters.scan import helm
 from pawl.check.lint.manifest_checker import ManifestChecker
+from pawl.check.notifications import contacts_for
 from pawl.check.ownership import Ownership
-from pawl.check.watch.notifications import contacts_for
 from pawl.core.drain.inventory import dependency_graph
 from pawl.core.drain.inventory.constraints import Method
 from pawl.core.drain.inventory.dependency_graph import DEPENDS_ON, SYNC_WAVE, TRACKING

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from pawl.app.check.watch import ownership_loader
+from pawl.app.check.inventory import load_ownership
 from pawl.app.kubectl import installed_kubectl
 from pawl.app.wiring import open_session
 from pawl.check.inventory.facts import InventoryFacts
@@ -33,7 +33,7 @@ async def export_runbook(path: Path | None, outcome: Plan | Refused, *, offline:
             with suppress(PawlError):  # An unreachable API may be the reason for the refusal.
                 facts = await session.inventory_source(None, AuditLogs(), clients=False).read()
                 is_complete = not facts.unread
-    find_owner = owner_lookup(facts, ownership_loader(config.watch.owners)())
+    find_owner = owner_lookup(facts, load_ownership(config.findings.owners))
     if isinstance(outcome, Refused):
         text = render_refusal(config.cluster, outcome, find_owner)
     else:

@@ -56,7 +56,6 @@ SUBCOMMANDS = {
         "workloads": "commands.workloads:workloads",
         "rehearse": "commands.rehearse:rehearse",
         "waive": "commands.waive:waive",
-        "watch": "check.watch:watch",
     },
     "verify": {
         "probe": "commands.probe:app",

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from pawl.app.check.watch import make_scanner
+from pawl.app.check.notify import scan_and_notify
 from pawl.app.plan import Goal, plan
 from pawl.app.session.complete import Session
 from pawl.app.status import status
@@ -123,9 +123,9 @@ async def test_plan_lists_each_kind_once(tmp_path: Path) -> None:
     assert {k: n for k, n in found.items() if n > 1} == {}
 
 
-async def test_watch_scan_lists_each_kind_once(tmp_path: Path) -> None:
+async def test_scan_with_notifications_lists_each_kind_once(tmp_path: Path) -> None:
     async def run_scan(session: Session) -> None:
-        seen = await make_scanner(session, "1.37")()
+        seen, _ = await scan_and_notify(session, {}, "1.37")
         assert seen.target == "1.37"
 
     found = await count_lists(tmp_path, run_scan)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -19,28 +20,26 @@ from pawl.check.adapters.notify import (
     build_notifiers,
 )
 from pawl.check.adapters.notify.secrets import Secret
+from pawl.check.notifications import FindingsNotification
 from pawl.check.ports.notifier import Undeliverable
-from pawl.check.watch.notifications import FindingsNotification
-from pawl.check.watch.tracked_finding import TrackedFinding
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.events import Resumed
-from pawl.core.model.findings import Severity
-from pawl.core.model.settings.watch import NotifierConfig
+from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.settings.notifiers import NotifierConfig
 from support.fleet import Site
 from support.notification_receivers import Mailbox, Posts, https, smtp
 from support.pki import Authority
 
 pytestmark = pytest.mark.anyio
 TOKEN = "T0P-s3cret"
-FINDING = TrackedFinding(
-    key="k1", source="pawl check scan", code="api-removed", severity=Severity.BLOCKER, minor="1.37",
-    subject="CronJob web/report", message="batch/v1beta1 is <gone> & done", owner="ada",
+FINDING = Finding(
+    code="api-removed", severity=Severity.BLOCKER, minor="1.37",
+    subject="CronJob web/report", message="batch/v1beta1 is <gone> & done",
     remedy="Use batch/v1.",
 )  # fmt: skip
 NOTIFICATION = FindingsNotification(
-    id="0123456789abcdef", kind="new", cluster="shop", owner="ada", notifier="n",
-    to=("ada@example.com", "bob@example.com"), new=(FINDING,), open=(FINDING,),
-    since=("2026-11-20",), target="1.37", deadline="2027-01-31", days_left=68,
+    id="0123456789abcdef", cluster="shop", owner="ada", notifier="n",
+    to=("ada@example.com", "bob@example.com"), findings=(FINDING,), target="1.37",
 )  # fmt: skip
 
 
@@ -62,13 +61,25 @@ def posts(pki: tuple[Authority, Path, Path]) -> Iterator[Posts]:
         yield received
 
 
-def mail(pki: tuple[Authority, Path, Path], port: int, **more: object) -> EmailNotifier:
-    given: dict[str, object] = {
-        "server": "127.0.0.1", "port": port, "sender": "pawl@example.com", "ca": str(pki[0].ca),
-        "user": "pawl", **more,
-    }  # fmt: skip
-    config = NotifierConfig(name="mail", kind="email", **given)  # type: ignore[arg-type]
-    return EmailNotifier(config, Secret(TOKEN))
+def mail(
+    pki: tuple[Authority, Path, Path], port: int, scheme: str = "smtp", ca: str = ""
+) -> EmailNotifier:
+    config = NotifierConfig(
+        name="mail", kind="email", sender="pawl@example.com", ca=ca or str(pki[0].ca)
+    )
+    return EmailNotifier(config, Secret(f"{scheme}://pawl:{TOKEN}@127.0.0.1:{port}"))
+
+
+@pytest.mark.parametrize(("host", "is_local"), [("127.0.0.1", True), ("127.1", False)])
+async def test_only_a_local_relay_may_refuse_tls(
+    mailbox: Mailbox, host: str, is_local: bool
+) -> None:
+    """pawl does not recognize the abbreviated address as localhost."""
+    mailbox.refuse["STARTTLS"] = "502 not implemented"
+    config = NotifierConfig(name="mail", kind="email", sender="pawl@example.com")
+    with nullcontext() if is_local else pytest.raises(Undeliverable, match="502"):
+        await EmailNotifier(config, Secret(f"smtp://{host}:{mailbox.port}")).send(NOTIFICATION)
+    assert bool(mailbox.mails) == is_local
 
 
 async def test_email_is_sent_over_starttls_with_the_finding_details(
@@ -79,19 +90,17 @@ async def test_email_is_sent_over_starttls_with_the_finding_details(
     assert mailbox.encrypted == [True]
     assert mailbox.logins == [("pawl", TOKEN)]
     assert (sender, recipients) == ("pawl@example.com", ["ada@example.com", "bob@example.com"])
-    assert message["Subject"] == (
-        "[pawl] shop: 1 new finding before Kubernetes 1.37, due 2027-01-31"
-    )
+    assert message["Subject"] == "[pawl] shop: 1 finding to fix before Kubernetes 1.37"
     assert message["Message-ID"] == "<0123456789abcdef@pawl.invalid>"
     text = message.get_content()
-    for part in ("CronJob web/report", "breaks at 1.37", "Use batch/v1.", "2027-01-31, in 68 days"):
+    for part in ("CronJob web/report", "breaks at 1.37", "Use batch/v1."):
         assert part in text
     assert TOKEN not in message.as_string()
 
 
 async def test_email_is_sent_over_implicit_tls(pki: tuple[Authority, Path, Path]) -> None:
     with smtp(pki[1], pki[2], implicit=True) as box:
-        await mail(pki, box.port, tls="implicit").send(NOTIFICATION)
+        await mail(pki, box.port, scheme="smtps").send(NOTIFICATION)
         assert box.encrypted == [True]
 
 
@@ -139,9 +148,8 @@ async def test_webhook_receives_the_full_notification_with_an_idempotency_key(
     assert path == f"/hook/{TOKEN}"
     assert headers["Idempotency-Key"] == NOTIFICATION.id
     assert body["schema"] == 1
-    assert body["new"][0]["subject"] == "CronJob web/report"
+    assert body["findings"][0]["subject"] == "CronJob web/report"
     assert body["text"] == NOTIFICATION.text
-    assert body["deadline"] == "2027-01-31"
 
 
 @pytest.mark.parametrize("status", [302, 404, 429, 500])
@@ -172,10 +180,8 @@ async def test_slack_text_is_escaped_and_truncated(
     await chat.send(NOTIFICATION)
     text = posts.received[0][2]["text"]
     assert "batch/v1beta1 is &lt;gone&gt; &amp; done" in text
-    many = tuple(msgspec.structs.replace(FINDING, key=str(n)) for n in range(60))
-    await chat.send(
-        msgspec.structs.replace(NOTIFICATION, new=many, open=many, since=("2026",) * 60)
-    )
+    many = (FINDING,) * 60
+    await chat.send(msgspec.structs.replace(NOTIFICATION, findings=many))
     assert len(posts.received[1][2]["text"]) < 4_000
     assert "and more" in posts.received[1][2]["text"]
 
@@ -191,7 +197,7 @@ async def test_run_notification_is_sent_once_by_the_runner_or_the_web_ui(
     hook["url_file"] = write_secret(tmp_path / "url", f"{posts.url}/hook")
     site = Site(
         tmp_path, "shop", web_ui={"url": "https://pawl.example"},
-        watch={"notifiers": [hook], "runs": [{"notifier": "ops"}]},
+        notifiers=[hook | {"runs": True}],
     )  # fmt: skip
 
     async def notify_from_runner() -> None:
@@ -248,7 +254,7 @@ async def test_pending_plan_is_announced_even_if_a_newer_plan_exists(
 ) -> None:
     hook = {"name": "ops", "kind": "webhook", "ca": str(pki[0].ca)}
     hook["url_file"] = write_secret(tmp_path / "url", f"{posts.url}/hook")
-    site = Site(tmp_path, "shop", watch={"notifiers": [hook], "runs": [{"notifier": "ops"}]})
+    site = Site(tmp_path, "shop", notifiers=[hook | {"runs": True}])
     older = site.planned().plan
     site.plan = replace(older, steps=older.steps[:-1]).with_digest()
     site.planned()
@@ -268,7 +274,7 @@ async def test_failed_run_notification_is_retried(
     """Many runs can end at once, and a chat service accepts one message per second."""
     url = write_secret(tmp_path / "url", f"{posts.url}/runs")
     hook = {"name": "ops", "kind": "webhook", "url_file": url, "ca": str(pki[0].ca)}
-    site = Site(tmp_path, "shop", watch={"notifiers": [hook], "runs": [{"notifier": "ops"}]})
+    site = Site(tmp_path, "shop", notifiers=[hook | {"runs": True}])
     site.planned().approved().with_started_run(3).ended("failed", "The disk is full.")
     posts.status = [429, 200]
     async with (
@@ -283,7 +289,7 @@ async def test_run_continues_when_a_notification_fails(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     hook = {"name": "ops", "kind": "webhook", "url_file": str(tmp_path / "not-there")}
-    site = Site(tmp_path, "shop", watch={"notifiers": [hook], "runs": [{"notifier": "ops"}]})
+    site = Site(tmp_path, "shop", notifiers=[hook | {"runs": True}])
     site.planned().approved().with_started_run(3).ended("paused", "The gates have failed.")
     async with open_session(site.file, offline=True) as session, run_notifications(session):
         pass
@@ -307,17 +313,17 @@ async def test_secrets_come_from_a_file_or_the_environment(
             NotifierConfig(name="a", kind="slack", ca=str(pki[0].ca),
                            url_file=write_secret(tmp_path / "url", f"{posts.url}/a")),
             NotifierConfig(name="b", kind="webhook", ca=str(pki[0].ca), url_env="HOOK"),
-            NotifierConfig(name="c", kind="email", ca=str(pki[0].ca), server="127.0.0.1",
-                           port=mailbox.port, sender="p@example.com", user="u",
-                           password_file=write_secret(tmp_path / "password", TOKEN)),
+            NotifierConfig(name="c", kind="email", ca=str(pki[0].ca), url_env="SMTP",
+                           sender="p@example.com"),
         ],
         agent="pawl/test",
-        environment={"HOOK": f"{posts.url}/b"},
+        environment={"HOOK": f"{posts.url}/b",
+                     "SMTP": f"smtp://u%40x:{TOKEN}%2F@127.0.0.1:{mailbox.port}"},
     )  # fmt: skip
     for notifier in notifiers.values():
         await notifier.send(NOTIFICATION)
     assert [path for path, _, _ in posts.received] == ["/a", "/b"]
-    assert mailbox.logins == [("u", TOKEN)]
+    assert mailbox.logins == [("u@x", f"{TOKEN}/")]
     assert TOKEN not in repr(notifiers["c"].__dict__)
 
 
@@ -331,13 +337,11 @@ def test_all_invalid_notifiers_are_reported_together(tmp_path: Path) -> None:
                 NotifierConfig(name="plain", kind="webhook", url_file=plain),
                 NotifierConfig(name="unset", kind="slack", url_env="NOT_SET"),
                 NotifierConfig(name="none", kind="slack"),
-                NotifierConfig(name="mail", kind="email", server="mail.example", tls="none",
-                               sender="p@example.com"),
-                NotifierConfig(name="user", kind="email", server="mail.example", user="u",
-                               sender="p@example.com"),
+                NotifierConfig(name="mail", kind="email", url_env="SLASH", sender="p@example.com"),
+                NotifierConfig(name="user", kind="email", url_env="USER", sender="p@example.com"),
             ],
             agent="pawl/test",
-            environment={},
+            environment={"SLASH": f"smtp://u:{TOKEN}/@mail", "USER": "smtp://u@mail"},
         )  # fmt: skip
     text = str(refused.value)
     for name in ("open", "plain", "unset", "none", "mail", "user"):

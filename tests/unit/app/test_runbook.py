@@ -31,7 +31,7 @@ def export(directory: Path, settings: str = "") -> object:
     demo = DemoCluster(kubernetes=SANDBOX.kubernetes, etcd=SANDBOX.etcd, single_pod=True)
     create(directory, demo, speed=10_000)
     file = directory / "pawl.yaml"
-    file.write_text(f"{file.read_text()}\nwatch: {{owners: owners.yaml}}\n{settings}")
+    file.write_text(f"{file.read_text()}\nfindings: {{owners: owners.yaml}}\n{settings}")
     (directory / "owners.yaml").write_text("rules: [{owner: shop-team}]")
     with pytest.raises(SystemExit) as exit_:
         main(("plan", "--to", NEW, "-o", "markdown", "--config", str(file)))

@@ -1,4 +1,4 @@
-"""scan, versions and watch use the same pawl.yaml settings and report errors early."""
+"""scan and versions use the same pawl.yaml settings and report errors early."""
 
 from __future__ import annotations
 
@@ -10,14 +10,13 @@ from msgspec.structs import replace
 
 from pawl.app.check.release_data import release_data_for
 from pawl.app.check.scanning import scan_live
-from pawl.app.check.watch import build_watcher, load_watch_waivers
 from pawl.app.releases import known_releases
 from pawl.check.lint.finding import Report
 from pawl.check.ports.scan import FactSink
 from pawl.check.scan.api_verdicts import ApiVerdicts
 from pawl.check.scan.facts import LintedObjects, UnavailableSource
 from pawl.check.versions import advise
-from pawl.cli.check import inventory, scan, watch
+from pawl.cli.check import inventory, scan
 from pawl.core.adapters.clock import SystemClock
 from pawl.core.formats.yaml_node import from_python
 from pawl.core.model.errors import ConfigError
@@ -118,14 +117,6 @@ def test_versions_uses_configured_vendor_dates(session: Session) -> None:
     assert advise(rows, "1.36.0", "2026-11-28", as_of).end_of_life == "2031-01-01"
 
 
-def test_watch_uses_the_plan_waivers_unless_it_has_its_own(
-    session: Session, tmp_path: Path
-) -> None:
-    assert not load_watch_waivers(session.config).by_rule
-    Path(session.config.findings.waivers).write_text(WAIVERS)
-    assert [w.owner for w in load_watch_waivers(session.config).by_rule] == ["ada"]
-
-
 def test_every_command_uses_the_same_release_data(session: Session, tmp_path: Path) -> None:
     assert (
         release_data_for(session.config).by_api["acme.example/v1alpha1", "Widget"].removed == "1.36"
@@ -145,12 +136,5 @@ def test_invalid_options_are_reported_before_anything_is_read(
             command(to="1.99", config=nowhere)
         with pytest.raises(ConfigError, match="--audit-days -1"):
             command(to="1.37", audit_days=-1.0, config=nowhere)
-    with pytest.raises(ConfigError, match=r"no release data for Kubernetes 1\.99"):
-        build_watcher(session, "1.99", history=None, notifiers={}, log=print)  # type: ignore[arg-type]
-
-
-def test_empty_watch_history_is_valid_json(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert watch.show_history(tmp_path / "watch.db", "json") == 0
-    assert capsys.readouterr().out == "[]\n"
+    with pytest.raises(ConfigError, match="--notify"):
+        scan.scan(notify=True, kubeconfig=nowhere)

@@ -11,12 +11,22 @@ from pawl.app.check.release_data import load_addon_table, release_data_for
 from pawl.app.check.waivers import WaiverSet
 from pawl.check.inventory.inventory import build_inventory, next_minor
 from pawl.check.inventory.report import Inventory
-from pawl.check.ownership import Ownership
+from pawl.check.ownership import Ownership, decode
 from pawl.check.ports.inventory import InventoryCluster
 from pawl.check.ports.scan import AuditLogs
+from pawl.core.adapters.yaml_file import read
 from pawl.core.model import waivers as waiver_model
 from pawl.core.model.dates import iso_date
 from pawl.core.model.facts.cluster import ClusterState
+
+
+def load_ownership(path: Path | str) -> Ownership:
+    """Load an ownership file, or return no owners if `path` is empty.
+
+    Raises:
+        ConfigError: The file is missing or invalid.
+    """
+    return decode(read(Path(path)), str(path)) if path else Ownership()
 
 
 async def take_inventory(

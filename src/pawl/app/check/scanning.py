@@ -1,4 +1,4 @@
-"""Scan a cluster. Shared by `pawl check scan`, `pawl plan` and `pawl check watch`."""
+"""Scan a cluster. Shared by `pawl check scan` and `pawl plan`."""
 
 from __future__ import annotations
 
@@ -52,6 +52,7 @@ async def scan_live(
     corrections: Sequence[Path] = (),
     waivers: Path | None = None,
     logs: AuditLogs = DEFAULT_LOGS,
+    state: ClusterState | None = None,
 ) -> Report:
     """Observe the cluster, scan it for a target version, and apply waivers to the report.
 
@@ -59,11 +60,12 @@ async def scan_live(
         to: The target minor version. Defaults to the next one.
         corrections: Files with corrections to the release data.
         waivers: The waivers file. Defaults to the file named in pawl.yaml, if it exists.
+        state: The cluster state, if the caller has already observed it.
     """
     rule_waivers = load_rule_waivers(waivers, Path(cluster.config.findings.waivers))
     report = await scan_with_state(
         cluster,
-        await cluster.observe(),
+        state or await cluster.observe(),
         release_data_for(cluster.config, corrections),
         to,
         logs=logs,

@@ -1,4 +1,4 @@
-"""Send notifications about a cluster's runs through the `watch` notifiers in its pawl.yaml.
+"""Send notifications about a cluster's runs through the notifiers in its pawl.yaml.
 
 The process that executes a run sends that run's notifications. `pawl serve` sends those for which
 no process exists: a plan that is waiting for approval, or a run whose process has died. Delivered
@@ -52,14 +52,15 @@ async def notify_status(
     """
     config = session.config
     update = alert_for(current_status, journal_summary.view)
-    if update is None or not config.watch.runs:
+    if update is None or not any(n.runs for n in config.notifiers):
         return True
     options = {"--config": str(session.path)}
     update = replace(update, command=with_user_options(update.command, options))
     current_status = replace(current_status, why=with_user_options(current_status.why, options))
     notifications = [
         notification(config.cluster, update, current_status, reader, url or config.web_ui.url)
-        for reader in config.watch.runs
+        for reader in config.notifiers
+        if reader.runs
     ]
     delivered = True
     if due := [
@@ -67,7 +68,9 @@ async def notify_status(
     ]:
         from pawl.check.adapters.notify import build_notifiers
 
-        senders = build_notifiers(config.watch.notifiers, agent=f"pawl/{__version__}")
+        senders = build_notifiers(
+            [n for n in config.notifiers if n.runs], agent=f"pawl/{__version__}"
+        )
         for pending in due:
             with anyio.CancelScope(shield=True):  # A delivered notification must be recorded.
                 try:
@@ -102,7 +105,7 @@ async def run_notifications(
         plan: The digest of the plan that is being run.
         retry_delays: Seconds to wait before each retry of the final notification.
     """
-    if not session.config.watch.runs:
+    if not any(n.runs for n in session.config.notifiers):
         yield
         return
     journal_summary = JournalSummary(session.journal, plan)

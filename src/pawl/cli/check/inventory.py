@@ -40,7 +40,7 @@ def inventory(
         float, Parameter(help="Number of days of rotated audit logs to read.")
     ] = 7.0,
     owners: Annotated[
-        Path | None, Parameter(help=f"Ownership file (default: {OWNERS}, if it exists).")
+        Path | None, Parameter(help=f"Ownership file (default: findings.owners, or {OWNERS}).")
     ] = None,
     addons: Annotated[
         tuple[Path, ...],
@@ -74,19 +74,15 @@ def inventory(
     import anyio
 
     from pawl.app.check.api_only import open_cluster
-    from pawl.app.check.inventory import take_inventory
+    from pawl.app.check.inventory import load_ownership, take_inventory
     from pawl.app.check.waivers import load, load_if_exists
-    from pawl.check import ownership
     from pawl.check.ports.scan import AuditLogs
-    from pawl.core.adapters.yaml_file import read
     from pawl.core.release_data.queries import require_known_minor
     from pawl.core.release_data.store import default_release_data
 
     if binary:
         return print_build_info(binary, output)
-    if owners is None and Path(OWNERS).exists():
-        owners = Path(OWNERS)
-    owner_rules = ownership.decode(read(owners), str(owners)) if owners else None
+    default_owners = OWNERS if Path(OWNERS).exists() else ""
     logs = AuditLogs(files=audit, days=audit_days)
     if to:  # validate the target before reading the cluster
         require_known_minor(default_release_data(), to)
@@ -98,7 +94,7 @@ def inventory(
                 cluster,
                 await cluster.observe() if hosts and not (kubeconfig or context) else None,
                 to,
-                owners=owner_rules,
+                owners=load_ownership(owners or cluster.config.findings.owners or default_owners),
                 waivers=load(waivers) if waivers else load_if_exists(default_waivers),
                 addons=addons,
                 logs=logs,

@@ -14,7 +14,7 @@ import msgspec
 from pawl.core.decision.cluster_status import COMPLETED, ClusterStatus, accept_command
 from pawl.core.model.notification import Notification
 from pawl.core.model.run_state import RunState, resume_command
-from pawl.core.model.settings.watch import RunSubscriberConfig
+from pawl.core.model.settings.notifiers import NotifierConfig
 from pawl.core.model.text import single_line
 
 
@@ -75,20 +75,20 @@ def alert_for(status: ClusterStatus, view: RunState) -> RunAlert | None:
 
 
 def notification(
-    cluster: str, alert: RunAlert, status: ClusterStatus, reader: RunSubscriberConfig, url: str
+    cluster: str, alert: RunAlert, status: ClusterStatus, reader: NotifierConfig, url: str
 ) -> RunNotification:
     """Build the notification of an event for one recipient.
 
     `url` is the base URL of the web UI, or "" if there is none.
     """
-    parts = (cluster, alert.key, reader.notifier, *reader.to)
+    parts = (cluster, alert.key, reader.name, *reader.to)
     cluster_url = f"{url.rstrip('/')}/cluster/{quote(cluster)}" if url else ""
     return RunNotification(
         id=hashlib.sha256("\0".join(parts).encode()).hexdigest()[:32],
         kind="run",
         cluster=cluster,
         owner="",
-        notifier=reader.notifier,
+        notifier=reader.name,
         to=reader.to,
         status=alert.status,
         why=status.why,

@@ -65,8 +65,10 @@ def test_invalid_duration_is_rejected_with_examples(value: str) -> None:
 
 
 def test_duration_with_unit_is_checked_against_its_limits() -> None:
-    (error,) = errors(watch={"interval": "30s"})
-    assert error.startswith("watch.interval: invalid value `30s`; expected a duration ≥ 1m,")
+    (error,) = errors(policy={"window": [{"rule": "FREQ=DAILY", "duration": "30s"}]})
+    assert error.startswith(
+        "policy.window[0].duration: invalid value `30s`; expected a duration ≥ 1m "
+    )
 
 
 def test_window_rule_is_validated_when_its_duration_has_a_unit() -> None:

@@ -276,13 +276,13 @@ def test_files_needed_later_are_checked_at_load_time(
     """A missing verification pack would otherwise fail the run right after its approval."""
     valid_config["policy"] = {"packs": ["pack.yaml", "typo.yaml"]}
     valid_config["findings"] = {"corrections": "typo.yaml", "addons": ["typo.yaml"]}
-    valid_config["watch"] = {"owners": "typo.yaml"}
+    valid_config["findings"] |= {"owners": "typo.yaml"}
     (tmp_path / "pack.yaml").touch()
     assert {p.split(":")[0] for p in problems(valid_config, tmp_path)} == {
         "policy.packs[1]",
         "findings.corrections",
         "findings.addons[0]",
-        "watch.owners",
+        "findings.owners",
     }
 
 

@@ -7,10 +7,10 @@ from collections.abc import Mapping, Sequence
 
 from pawl.check.adapters.notify.email import EmailNotifier
 from pawl.check.adapters.notify.http import SlackNotifier, WebhookNotifier
-from pawl.check.adapters.notify.secrets import load_secret
+from pawl.check.adapters.notify.secrets import load_url
 from pawl.check.ports.notifier import Notifier
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.settings.watch import NotifierConfig
+from pawl.core.model.settings.notifiers import NotifierConfig
 
 
 def build_notifiers(
@@ -44,26 +44,13 @@ def build_notifiers(
         else:
             by_name[config.name] = notifier
     if problems:
-        raise ConfigError("watch.notifiers", problems)
+        raise ConfigError("notifiers", problems)
     return by_name
 
 
 def _build_notifier(config: NotifierConfig, agent: str, environment: Mapping[str, str]) -> Notifier:
-    where = f"watch.notifiers: {config.name}"
+    url = load_url(config.name, config.url_file, config.url_env, environment)
     if config.kind == "email":
-        missing = [k for k in ("server", "sender") if not getattr(config, k)]
-        if missing:
-            raise ConfigError(where, [f"{key} is missing" for key in missing])
-        password = load_secret(
-            config.name, "password", config.password_file, config.password_env, environment
-        )
-        if bool(config.user) != bool(password):
-            raise ConfigError(
-                where, ["user and password_file (or password_env) must be set together"]
-            )
-        return EmailNotifier(config, password)
-    url = load_secret(config.name, "url", config.url_file, config.url_env, environment)
-    if url is None:
-        raise ConfigError(where, ["the webhook URL is missing; set url_file or url_env"])
+        return EmailNotifier(config, url)
     notifier_class = SlackNotifier if config.kind == "slack" else WebhookNotifier
     return notifier_class(config.name, url, ca=config.ca, agent=agent)

@@ -35,7 +35,7 @@ class WebhookNotifier:
         parts = urlsplit(url.reveal())
         if parts.scheme != "https" and parts.hostname not in LOOPBACK:
             raise ConfigError(
-                f"watch.notifiers: {name}",
+                f"notifiers: {name}",
                 ["the webhook URL must use https, because findings reveal cluster weaknesses"],
             )
         self._url = url

@@ -29,42 +29,34 @@ class Secret:
     __str__ = __repr__
 
 
-def load_secret(
-    notifier: str, setting: str, file: str, variable: str, environment: Mapping[str, str]
-) -> Secret | None:
-    """Load a notifier's secret from a file or an environment variable.
-
-    Args:
-        setting: The prefix of the two settings, such as "url" for `url_file` and `url_env`.
-
-    Returns:
-        The secret, or None if neither setting is set.
+def load_url(notifier: str, file: str, variable: str, environment: Mapping[str, str]) -> Secret:
+    """Load a notifier's URL from a file or an environment variable.
 
     Raises:
-        ConfigError: Both settings are set, or the secret is unreadable, empty or accessible to
+        ConfigError: Both or neither are given, or the URL is unreadable, empty or accessible to
             other users.
     """
-    where = f"watch.notifiers: {notifier}"
+    where = f"notifiers: {notifier}"
     if file and variable:
-        raise ConfigError(where, [f"set either {setting}_file or {setting}_env, not both"])
+        raise ConfigError(where, ["set either url_file or url_env, not both"])
     if variable:
         value = environment.get(variable, "").strip()
         if not value:
             raise ConfigError(where, [f"the environment variable {variable} is not set"])
         return Secret(value)
     if not file:
-        return None
+        raise ConfigError(where, ["the URL is missing; set url_file or url_env"])
     path = Path(file)
     try:
         mode = path.stat().st_mode
         value = path.read_text(encoding="utf-8-sig").strip()
     except (OSError, UnicodeDecodeError) as error:
         reason = getattr(error, "strerror", None) or "the file is not UTF-8 text"
-        raise ConfigError(where, [f"{setting}_file {path} cannot be read: {reason}"]) from None
+        raise ConfigError(where, [f"url_file {path} cannot be read: {reason}"]) from None
     if mode & _GROUP_AND_OTHER_BITS:
         raise ConfigError(
-            where, [f"{setting}_file {path} is accessible to other users; run chmod 600 {path}"]
+            where, [f"url_file {path} is accessible to other users; run chmod 600 {path}"]
         )
     if not value:
-        raise ConfigError(where, [f"{setting}_file {path} is empty"])
+        raise ConfigError(where, [f"url_file {path} is empty"])
     return Secret(value)

@@ -11,7 +11,7 @@ import ipaddress
 import posixpath
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -20,7 +20,6 @@ import msgspec
 
 from pawl.core.adapters.config.structure import convert, local_paths, spelling_hint
 from pawl.core.model.actions import KINDS
-from pawl.core.model.dates import is_iso_date
 from pawl.core.model.endpoints import is_host, is_ip
 from pawl.core.model.facts.add_ons import CLOUD_CONTROLLER_UNIT, name_of
 from pawl.core.model.settings.add_ons import VERSION, AddOnConfig
@@ -70,7 +69,7 @@ def problems_of(data: Mapping[str, Any], base: Path) -> list[str]:
         *_terraform_problems("gitops", section(data, "gitops")),
         *_duration_problems(section(section(data, "policy"), "durations")),
         *schedule_problems(section(data, "policy"), "policy."),
-        *_watch_problems(section(data, "watch")),
+        *_notifier_problems(as_list(data.get("notifiers"))),
         *web_ui_problems(section(data, "web_ui")),
         *_metrics_problems(section(data, "metrics")),
     ]
@@ -253,28 +252,17 @@ def _repository_problems(setting: str, location: str) -> Iterator[str]:
         )
 
 
-def _watch_problems(watch: Mapping[str, Any]) -> Iterator[str]:
-    deadline = watch.get("deadline")
-    if isinstance(deadline, str) and deadline and not is_iso_date(deadline):
-        yield f"watch.deadline: `{deadline}` is not a date; expected 2027-01-31, in quotes"
-    listen = watch.get("listen")
-    if isinstance(listen, str) and listen and not is_endpoint(listen):
-        yield f"watch.listen: `{listen}` is not an address and port, such as 127.0.0.1:9464"
-    named = [n for n in as_list(watch.get("notifiers")) if isinstance(n, Mapping)]
+def _notifier_problems(notifiers: Iterable[Any]) -> Iterator[str]:
+    named = [n for n in notifiers if isinstance(n, Mapping)]
     counts = Counter(str(n.get("name")) for n in named if n.get("name"))
     for name, count in counts.items():
         if count > 1:
-            yield f"watch.notifiers: {count} are named `{name}`; give each its own name"
+            yield f"notifiers: {count} are named `{name}`; give each its own name"
         if " " in name:
-            yield f"watch.notifiers: the name `{name}` contains a space; remove it"
-    kinds = {str(n.get("name")): n.get("kind") for n in named}
-    for index, reader in enumerate(as_list(watch.get("runs"))):
-        name = str(reader.get("notifier")) if isinstance(reader, Mapping) else ""
-        if name and name not in kinds:
-            known = spelling_hint(name, kinds)
-            yield f"watch.runs[{index}].notifier: no notifier is named `{name}`; {known}"
-        elif name and kinds[name] == "email" and not reader.get("to"):
-            yield f"watch.runs[{index}].to: is missing; an email notifier needs a recipient"
+            yield f"notifiers: the name `{name}` contains a space; remove it"
+    for index, notifier in enumerate(named):
+        if notifier.get("kind") == "email" and notifier.get("runs") and not notifier.get("to"):
+            yield f"notifiers[{index}].to: is missing; email about runs needs a recipient"
 
 
 def is_endpoint(text: str) -> bool:

@@ -31,10 +31,10 @@ from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.machines import HostConfig, Role, WorkersConfig
 from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.model.settings.notifiers import NotifierConfig
 from pawl.core.model.settings.policy import BackupConfig, PolicyConfig
 from pawl.core.model.settings.probes import ProbesConfig
 from pawl.core.model.settings.section import LocalFile, LocalPath, Section
-from pawl.core.model.settings.watch import WatchConfig
 from pawl.core.model.settings.web_ui import WebUiConfig
 
 CLUSTER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
@@ -63,8 +63,9 @@ class FindingsConfig(Section, frozen=True, kw_only=True):
     urgent release notes. `inventory` checks the compatibility of add-ons and charts, like
     `pawl check inventory`."""
     addons: tuple[LocalFile, ...] = ()
-    """Files with your own add-on compatibility entries. `pawl check inventory` and
-    `pawl check watch` also use these files."""
+    """Files with your own add-on compatibility entries. `pawl check inventory` also uses them."""
+    owners: LocalFile = ""
+    """File that maps objects to owners, and owners to notifiers. See docs/how-to/inventory.md."""
     waivers: LocalPath = ".pawl-waivers.yaml"
     """File that lists accepted findings, each with an owner and an expiry date."""
     corrections: LocalFile = ""
@@ -128,7 +129,7 @@ class Config(Section, frozen=True, kw_only=True):
     policy: PolicyConfig = field(default_factory=PolicyConfig)
     findings: FindingsConfig = field(default_factory=FindingsConfig)
     probes: ProbesConfig = field(default_factory=ProbesConfig)
-    watch: WatchConfig = field(default_factory=WatchConfig)
+    notifiers: tuple[NotifierConfig, ...] = ()
     web_ui: WebUiConfig = field(default_factory=WebUiConfig)
     metrics: MetricsConfig | None = None
     gitops: GitopsConfig = field(default_factory=GitopsConfig)

@@ -1,5 +1,4 @@
-"""`pawl check inventory` and `pawl check watch` against real API servers with RBAC, Deployments and
-Helm.
+"""`pawl check inventory` and `pawl check scan --notify` against real API servers.
 
 The commands run as separate processes and use the API and SSH, as they do in production.
 """
@@ -10,8 +9,6 @@ import base64
 import gzip
 import json
 import os
-import re
-import signal
 import ssl
 import subprocess
 import sys
@@ -25,11 +22,9 @@ from typing import Any
 import pytest
 import yaml
 
-from pawl.cli.exit_codes import BUSY
 from support.lab.scan_environment import STARTUP_TIMEOUT_SECONDS, ScanEnvironment, rig
 from support.notification_receivers import Mailbox, Posts, https, smtp
 from support.paths import ROOT
-from support.ports import free_port
 
 pytestmark = pytest.mark.lab
 APPS = "/apis/apps/v1/namespaces"
@@ -149,10 +144,10 @@ def populate(cluster: ScanEnvironment) -> None:
     make("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd())
 
 
-def token(cluster: ScanEnvironment) -> str:
-    """Request a token for the operator's service account."""
+def token(cluster: ScanEnvironment, namespace: str = "web", account: str = "operator") -> str:
+    """Request a token for a service account."""
     request = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {}}
-    path = "/api/v1/namespaces/web/serviceaccounts/operator/token"
+    path = f"/api/v1/namespaces/{namespace}/serviceaccounts/{account}/token"
     return str(cluster.call("POST", path, request)["status"]["token"])
 
 
@@ -239,7 +234,7 @@ def test_inventory_works_with_a_kubeconfig_and_reports_missing_permissions(
     assert "helm/secrets" in sources
 
 
-# -- watch -----------------------------------------------------------------------------------
+# -- notifications ---------------------------------------------------------------------------
 
 
 @pytest.fixture
@@ -249,11 +244,14 @@ def receivers(cluster: ScanEnvironment) -> Iterator[tuple[Mailbox, Posts]]:
         yield box, posts
 
 
-def watch_config(cluster: ScanEnvironment, box: Mailbox, posts: Posts, name: str) -> Path:
-    """Write a pawl.yaml with notifiers, its own state directory and secrets in files."""
+def notifier_config(cluster: ScanEnvironment, box: Mailbox, posts: Posts) -> Path:
+    """Write a pawl.yaml with notifiers whose URLs are in files."""
     d = cluster.directory
     settings = yaml.safe_load((d / "pawl.yaml").read_text())
-    for file, text in (("hook", f"{posts.url}/T0P"), ("password", "s3cret")):
+    for file, text in (
+        ("hook", f"{posts.url}/T0P"),
+        ("smtp", f"smtp://pawl:s3cret@127.0.0.1:{box.port}"),
+    ):
         (d / file).touch(mode=0o600)
         (d / file).write_text(text)
     (d / "owners.yaml").write_text(
@@ -262,85 +260,81 @@ def watch_config(cluster: ScanEnvironment, box: Mailbox, posts: Posts, name: str
             "default": [{"notifier": "ops"}],
         })
     )  # fmt: skip
-    settings["state"] = f"state-{name}"
-    settings["watch"] = {
-        "to": "1.37", "deadline": "2027-01-31", "interval": 60, "owners": "owners.yaml",
-        "listen": f"127.0.0.1:{free_port()}",
-        "notifiers": [
-            {"name": "ops", "kind": "webhook", "url_file": "hook", "ca": "ca.crt"},
-            {"name": "mail", "kind": "email", "server": "127.0.0.1", "port": box.port,
-             "sender": "pawl@example.com", "user": "pawl", "password_file": "password",
-             "ca": "ca.crt"},
-        ],
-    }  # fmt: skip
-    path = d / f"{name}.yaml"
+    settings["findings"] = {"owners": "owners.yaml"}
+    settings["notifiers"] = [
+        {"name": "ops", "kind": "webhook", "url_file": "hook", "ca": "ca.crt"},
+        {"name": "mail", "kind": "email", "url_file": "smtp", "ca": "ca.crt", "sender": "p@a.test"},
+    ]
+    path = d / "notifiers.yaml"
     path.write_text(yaml.safe_dump(settings))
     return path
 
 
-def test_each_owner_is_notified_once_by_email_and_webhook(
+def test_owners_are_notified_by_email_and_webhook(
     cluster: ScanEnvironment, receivers: tuple[Mailbox, Posts]
 ) -> None:
     box, posts = receivers
-    config = watch_config(cluster, box, posts, "once")
-    dry = pawl(cluster, "check", "watch", "--once", "--dry-run", "--config", str(config))
-    assert "To: mail web@example.com" in dry.stdout, dry.stderr
+    command = ("check", "scan", "--notify", "--config", str(notifier_config(cluster, box, posts)))
+    dry = pawl(cluster, *command, "--dry-run")
+    assert "To: mail web@example.com" in dry.stderr
     assert (box.mails, posts.received) == ([], [])
     posts.status = [500]
-    first = pawl(cluster, "check", "watch", "--once", "--config", str(config))
-    assert "ops returned HTTP 500" in first.stderr
-    posts.status = [200]
-    for _ in range(2):
-        again = pawl(cluster, "check", "watch", "--once", "--config", str(config))
+    sent = pawl(cluster, *command)
+    assert sent.returncode == 4
+    assert "ops returned HTTP 500" in sent.stderr
     ((_, recipients, message),) = box.mails
     assert recipients == ["web@example.com"]
     assert "Helm release web/operator" in message.get_content()
-    assert "2027-01-31" in message["Subject"]
-    assert len(posts.received) == 2, "one failure, one retry and no repeats"
-    assert posts.received[0][1]["Idempotency-Key"] == posts.received[1][1]["Idempotency-Key"]
-    assert "cert/cert-manager" in posts.received[1][2]["text"]
-    history = cluster.directory / "state-once" / "watch.db"
-    assert history.stat().st_mode & 0o777 == 0o600
-    data = history.read_bytes() + (history.parent / "watch.db-wal").read_bytes() if (
-        history.parent / "watch.db-wal").exists() else history.read_bytes()  # fmt: skip
-    everything = data + (dry.stdout + first.stderr + again.stderr + again.stdout).encode()
-    for secret in (b"s3cret", b"T0P", b"hunter2"):
+    ((_, _, body),) = posts.received
+    assert "cert/cert-manager" in body["text"]
+    everything = f"{dry.stdout}{dry.stderr}{sent.stdout}{sent.stderr}{body}{message}"
+    for secret in ("s3cret", "T0P", "hunter2"):
         assert secret not in everything
-    shown = pawl(cluster, "check", "watch", "--show", "-o", "json", "--config", str(config))
-    notified = {f["subject"]: f["notified"] for f in json.loads(shown.stdout)}
-    assert notified["Helm release web/operator"] == ["mail web@example.com"]
 
 
-def test_watch_service_serves_metrics_and_stops_on_sigterm(
-    cluster: ScanEnvironment, receivers: tuple[Mailbox, Posts]
+def test_cron_job_scans_completely_with_its_service_account(
+    cluster: ScanEnvironment, receivers: tuple[Mailbox, Posts], tmp_path: Path
 ) -> None:
-    config = watch_config(cluster, *receivers, "service")
-    listen = yaml.safe_load(config.read_text())["watch"]["listen"]
-    log = (cluster.directory / "watch.log").open("w+")
-    process = subprocess.Popen(
-        [sys.executable, "-m", "pawl", "check", "watch", "--config", str(config)],
-        stderr=log, cwd=cluster.directory, env={**os.environ, "PYTHONPATH": f"{ROOT}/src:{ROOT}"},
-    )  # fmt: skip
-    try:
-        end = time.monotonic() + STARTUP_TIMEOUT_SECONDS
-        text = ""
-        while "pawl_watch_last_round_timestamp_seconds{" not in text or not receivers[0].mails:
-            assert process.poll() is None, Path(log.name).read_text()
-            assert time.monotonic() < end, Path(log.name).read_text()
-            try:
-                with urllib.request.urlopen(f"http://{listen}/metrics", timeout=5) as response:
-                    text = response.read().decode()
-            except (urllib.error.URLError, OSError):
-                pass
-            time.sleep(0.2)
-        assert re.search(r'pawl_watch_findings\{[^}]*code="PAWL-A005"[^}]*\} 1', text)
-        second = pawl(cluster, "check", "watch", "--once", "--config", str(config))
-        assert second.returncode == BUSY
-        assert "another pawl" in second.stderr
-        process.send_signal(signal.SIGTERM)
-        assert process.wait(STARTUP_TIMEOUT_SECONDS) == 0, Path(log.name).read_text()
-        assert "SIGTERM: stopping" in Path(log.name).read_text()
-    finally:
-        if process.poll() is None:
-            process.kill()
-            process.wait()
+    """The cluster has no kubelet, so the container's command runs locally."""
+    manifest = (ROOT / "deploy/scan/cronjob.yaml").read_text()
+    objects = {item["kind"]: item for item in yaml.safe_load_all(manifest)}
+    for kind, item in objects.items():
+        api = "/api/v1" if item["apiVersion"] == "v1" else f"/apis/{item['apiVersion']}"
+        scope = "/namespaces/pawl-scan" if "namespace" in item["metadata"] else ""
+        cluster.call("POST", f"{api}{scope}/{kind.lower()}s?fieldValidation=Strict", item)
+    pod = objects["CronJob"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+    cluster.call(  # Pod Security admission checks only pods.
+        "POST",
+        "/api/v1/namespaces/pawl-scan/pods?dryRun=All",
+        {"metadata": {"name": "scan"}, "spec": pod},
+    )
+    cluster.call("POST", "/api/v1/nodes", {
+        "metadata": {"name": "cp-1", "labels": {"node-role.kubernetes.io/control-plane": ""}},
+        "status": {"addresses": [{"type": "InternalIP", "address": "127.0.0.1"}],
+                   "nodeInfo": {"kubeletVersion": "v1.36.0", "operatingSystem": "linux"}},
+    })  # fmt: skip
+    for name, text in objects["ConfigMap"]["data"].items():
+        local = text.replace("port: 6443", f"port: {cluster.port}")
+        local = local.replace("kubernetes.default.svc", f"127.0.0.1:{cluster.port}")
+        local = local.replace("/var/run/secrets/kubernetes.io/serviceaccount", str(tmp_path))
+        (tmp_path / name).write_text(local.replace("url_env:", "ca: ca.crt, url_env:"))
+    (tmp_path / "ca.crt").write_bytes(cluster.authority.ca.read_bytes())
+    (tmp_path / "token").write_text(token(cluster, "pawl-scan", pod["serviceAccountName"]))
+    (home := tmp_path / "home").mkdir()
+    posts = receivers[1]
+    *shell, script = pod["containers"][0]["command"]
+
+    def run_job() -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            [*shell, f'pawl() {{ "$0" -m pawl "$@"; }}\n{script}', sys.executable],
+            capture_output=True, text=True, check=False, cwd=tmp_path, timeout=600,
+            env={**os.environ, "PYTHONPATH": f"{ROOT}/src", "HOME": str(home),
+                 "CHAT_URL": posts.url},
+        )  # fmt: skip
+
+    job = run_job()
+    assert job.returncode == 0, job.stdout + job.stderr
+    assert "not read" not in job.stdout
+    assert any("Helm release web/operator" in body["text"] for _, _, body in posts.received)
+    posts.status = [500]
+    assert run_job().returncode != 0
