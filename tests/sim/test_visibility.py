@@ -210,9 +210,11 @@ async def test_support_bundle_has_diagnostics_and_no_secrets(tmp_path: Path) -> 
     bundle = await collect(session)
 
     with tarfile.open(fileobj=io.BytesIO(bundle.archive(at))) as tar:
-        tar.extractall(tmp_path / "out", filter="data")
-    root = tmp_path / "out" / "pawl-support"
-    files = {str(p.relative_to(root)): p.read_text() for p in root.rglob("*") if p.is_file()}
+        files = {
+            str(Path(member.name).relative_to("pawl-support")): file.read().decode()
+            for member in tar
+            if (file := tar.extractfile(member))
+        }
     assert {n for n in files if not n.startswith("hosts/")} == {
         "version.txt", "config.json", "plan.json", "events.jsonl", "report.md", "status.json",
         f"logs/{name}.log", "errors.txt",

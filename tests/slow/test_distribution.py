@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
-import tarfile
 import zipfile
 from os import environ
 from pathlib import Path
@@ -34,8 +33,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     dist = tmp_path_factory.mktemp("dist")
     build = (sys.executable, "-m", "hatchling", "build", "--directory", dist, "--target")
     run(*build, "sdist", cwd=ROOT)
-    with tarfile.open(dist / f"{NAME}.tar.gz") as sdist:
-        sdist.extractall(dist, filter="data")
+    run("tar", "-xf", f"{NAME}.tar.gz", cwd=dist)
     run(*build, "wheel", cwd=dist / NAME)
     return dist / f"{NAME}-py3-none-any.whl"
 

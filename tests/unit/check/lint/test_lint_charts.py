@@ -157,6 +157,22 @@ def test_own_templates_are_checked_when_dependencies_are_missing(
     assert json.loads((tmp_path / "about").read_text())["dependencies"] == [{"name": "here"}]
 
 
+@pytest.mark.parametrize("name", ["{outside}", "shop/../../../../../../..{outside}", "shop/link/x"])
+def test_packaged_chart_cannot_write_outside_its_directory(name: str, tmp_path: Path) -> None:
+    outside, link = tmp_path / "x", tarfile.TarInfo("shop/link")
+    link.type, link.linkname = tarfile.SYMTYPE, str(tmp_path)
+    with tarfile.open(tmp_path / "shop.tgz", "w:gz") as archive:
+        archive.add(chart(tmp_path), "shop")
+        archive.addfile(link)
+        archive.addfile(tarfile.TarInfo(name.format(outside=outside)))
+    helm_path = tmp_path / "helm"
+    helm_path.write_text(f"#!/bin/sh\necho '{MISSING}' >&2; exit 1\n")
+    helm_path.chmod(0o755)
+    (unread,) = linted(str(tmp_path / "shop.tgz"), str(helm_path)).not_read
+    assert ("dependencies" if "link" in name else "outside the chart") in unread.why
+    assert not outside.exists()
+
+
 def test_fresh_checkout_starts_helm_only_once(tmp_path: Path) -> None:
     """Without a charts/ directory, pawl knows that all dependencies are missing."""
     path = chart(tmp_path)

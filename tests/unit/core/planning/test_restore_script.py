@@ -34,7 +34,9 @@ def test_plain_file_is_replaced_by_the_snapshot_time_binary(tmp_path: Path) -> N
     )
     versions = {("etcd", m.host): "3.5.33" for m in state.members}
     made = BackupRecord(run="r", at=0.0, backup=backup)
-    script = restore.script(state, replace(config(state), layout=layout), made, versions)
+    without_sudo = replace(config(state).ssh, user="root")
+    settings = replace(config(state), layout=layout, ssh=without_sudo)
+    script = restore.script(state, settings, made, versions)
     (line,) = (line for line in script.splitlines() if restore.PLACE[:20] in line)
     remote = line.split(" ", 2)[2].removesuffix(" </dev/null")
     subprocess.run(["sh", "-c", 'sh -c "$1"', "sh", _unquoted(remote)], check=True)

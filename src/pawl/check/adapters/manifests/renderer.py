@@ -17,6 +17,7 @@ import shutil
 import subprocess
 import tarfile
 import tempfile
+import zlib
 from collections.abc import Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
@@ -101,10 +102,9 @@ class Renderer:
                 absent = missing[1].replace(",", " ").split()
         missing_message = f"missing from charts/: {', '.join(absent)} (run helm dependency build)"
         with tempfile.TemporaryDirectory(prefix="pawl-chart-") as scratch:
+            copy = _without_dependencies(chart, absent, scratch)
             try:
-                output = self._template(
-                    helm_binary, _without_dependencies(chart, absent, scratch), _release_name(chart)
-                )
+                output = self._template(helm_binary, copy, _release_name(chart))
             except HelmExecutionError:
                 raise
             except RenderError as error:  # helm only reports a missing template, not the dependency
@@ -164,11 +164,7 @@ def _without_dependencies(chart: str, without: Sequence[str], scratch: str) -> s
     requirements.yaml.
     """
     if not os.path.isdir(chart):
-        with tarfile.open(chart) as archive:
-            archive.extractall(f"{scratch}/packed", filter="data")
-        chart = next(
-            str(metadata.parent) for metadata in Path(scratch, "packed").glob("*/Chart.yaml")
-        )
+        chart = str(_unpack(chart, Path(scratch, "packed")))
     copy = Path(scratch, "chart")
     copy.mkdir()
     for part in Path(chart).resolve().iterdir():
@@ -181,6 +177,28 @@ def _without_dependencies(chart: str, without: Sequence[str], scratch: str) -> s
         elif part.name not in ("Chart.lock", "requirements.lock"):
             (copy / part.name).symlink_to(part)
     return str(copy)
+
+
+def _unpack(package: str, directory: Path) -> Path:
+    """Extract the regular files of a packaged chart, and return the chart's directory.
+
+    The extraction filters of `tarfile` require Python 3.11.4, and Debian 12 has 3.11.2.
+    """
+    try:
+        with tarfile.open(package) as archive:
+            for member in archive:
+                name = Path(member.name)
+                if name.is_absolute() or ".." in name.parts:
+                    raise RenderError(f"the package has a path outside the chart: {member.name!r}")
+                if member.isreg() and (source := archive.extractfile(member)):
+                    (directory / name).parent.mkdir(parents=True, exist_ok=True)
+                    with source, (directory / name).open("wb") as target:
+                        shutil.copyfileobj(source, target)
+    except (OSError, EOFError, tarfile.TarError, zlib.error) as error:
+        raise RenderError(f"the package cannot be unpacked: {error}") from error
+    if not (metadata := next(directory.glob("*/Chart.yaml"), None)):
+        raise RenderError("the package has no Chart.yaml")
+    return metadata.parent
 
 
 def _load_mapping(file: Path) -> dict[str, Any]:
