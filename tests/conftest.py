@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 from collections.abc import Iterator
 
@@ -9,6 +10,9 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from pawl.output.suggested import reset_options
+
+# With the default threshold, garbage collection takes a third of the time to collect the tests.
+gc.set_threshold(50_000)
 
 # Must precede the first import of the package, so that its failed assertions show their values.
 pytest.register_assert_rewrite("support")
@@ -27,6 +31,11 @@ settings.load_profile("busy machine")
 def pytest_configure(config: pytest.Config) -> None:
     if os.environ.get("CI"):
         config.pluginmanager.register(no_skips)
+
+
+def pytest_collection_finish() -> None:
+    """Exclude the modules and the collected tests from all later garbage collections."""
+    gc.freeze()
 
 
 @pytest.fixture(autouse=True)
