@@ -31,7 +31,7 @@ PROJECTS = {
     "argocd": ("github.com/argoproj/argo-cd/v3", "3.2.0", "/cmd", "manifests/core-install.yaml"),
 }
 """The Go module, version, main package and manifest path of each project."""
-_FLAGS = (
+BUILD_FLAGS = (
     *("-mod=mod", "-trimpath", "-buildvcs=false", "-tags=netgo,osusergo", "-ldflags=-s -w"),
     *("-gcflags=all=-dwarf=false -N -l", "-gcflags=std=-dwarf=false"),
 )
@@ -45,7 +45,7 @@ def ensure() -> Path:
         SourceUnavailable: micromamba is missing or could not install Traefik.
     """
     cache = cache_home()
-    key = hashlib.sha256(repr((TRAEFIK, PROJECTS, _FLAGS)).encode()).hexdigest()[:20]
+    key = hashlib.sha256(repr((TRAEFIK, PROJECTS, BUILD_FLAGS)).encode()).hexdigest()[:20]
     directory, draft = cache / "ecosystem" / key, cache / "ecosystem" / "draft"
     with flock(directory.with_name(".lock")):
         if not directory.exists():
@@ -79,4 +79,4 @@ async def _build(builds: GoModules, draft: Path) -> None:
     packages = {name: module + package for name, (module, _, package, _) in PROJECTS.items()}
     await go.run("list", "-mod=mod", "-deps", *packages.values())  # selects the shared versions
     for name, package in packages.items():
-        await go.run("build", *_FLAGS, "-o", str(draft / "bin" / name), package)
+        await go.run("build", *BUILD_FLAGS, "-o", str(draft / "bin" / name), package)

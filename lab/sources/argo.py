@@ -1,0 +1,52 @@
+"""Build and cache the Argo Workflows controller and executor for the `argo` shard.
+
+The source code is unmodified, but it is compiled without optimizations to shorten the build. This
+version has known vulnerabilities, so run it only inside a test cluster.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+import anyio
+
+from lab.sources.ecosystem import BUILD_FLAGS
+from lab.sources.gobuild import GoModules
+from lab.sources.gomodule import pinned_go_mod
+from pawl.core.adapters.files import cache_home, flock, remove_tree
+
+MODULE, VERSION = "github.com/argoproj/argo-workflows/v4", "v4.0.5"
+COMMANDS = ("workflow-controller", "argoexec")
+
+
+def ensure() -> Path:
+    """Return the directory with bin/COMMAND and manifests/. Build it if it is not cached.
+
+    Raises:
+        GoFailed: A module could not be downloaded, verified or compiled.
+    """
+    directory = cache_home() / "argo-workflows" / VERSION
+    draft = directory.with_name("draft")
+    with flock(directory.with_name(".lock")):
+        if not directory.exists():
+            remove_tree(draft)
+            (draft / "work").mkdir(parents=True)
+            builds = GoModules(directory.parent, go_cache=os.environ.get("PAWL_GO_CACHE", ""))
+            anyio.run(_build, builds, draft)
+            remove_tree(draft / "work")
+            draft.rename(directory)
+            builds.clean()
+    return directory
+
+
+async def _build(builds: GoModules, draft: Path) -> None:
+    go = await builds.toolchain(draft / "work")
+    await go.run("mod", "download", f"{MODULE}@{VERSION}")
+    source = Path((await go.run("list", "-m", "-f", "{{.Dir}}", f"{MODULE}@{VERSION}")).strip())
+    shutil.copytree(source / "manifests", draft / "manifests")
+    go_mod = pinned_go_mod((source / "go.mod").read_text(), {MODULE: VERSION})
+    (draft / "work/go.mod").write_text(go_mod)
+    packages = (f"{MODULE}/cmd/{command}" for command in COMMANDS)
+    await go.run("build", *BUILD_FLAGS, "-o", f"{draft / 'bin'}{os.sep}", *packages)
