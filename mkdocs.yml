@@ -87,7 +87,7 @@ nav:
           - how-to/aws.md
           - how-to/kops.md
           - how-to/group-commands.md
-          - how-to/fleet.md
+          - how-to/many-clusters.md
   - Reference:
       - reference/support.md
       - reference/commands.md

@@ -25,7 +25,7 @@ import httpx2
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
-from support.fleet import Site, fleet_yaml
+from support.sites import Site, served_files
 
 ACTIVE_CLUSTERS = 5
 SECONDS = 20.0
@@ -135,7 +135,7 @@ def main() -> None:
         with socket.socket() as listener:
             listener.bind(("127.0.0.1", 0))
             listen = f"127.0.0.1:{listener.getsockname()[1]}"
-        argv = [sys.executable, "-m", "pawl", "serve", str(fleet_yaml(Path(folder)))]
+        argv = [sys.executable, "-m", "pawl", "serve", *map(str, served_files(Path(folder)))]
         with subprocess.Popen([*argv, "--listen", listen]) as server:
             try:
                 while True:

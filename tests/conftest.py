@@ -53,7 +53,7 @@ def anyio_backend() -> str:
 @pytest.fixture(scope="session")
 def postgres() -> Iterator[Postgres]:
     """Yield a PostgreSQL server shared by all tests. Each test must use unique cluster names."""
-    pytest.importorskip("psycopg", reason="psycopg is missing: pip install '.[fleet]'")
+    pytest.importorskip("psycopg", reason="psycopg is missing: pip install '.[postgres]'")
     if SERVER is None:
         pytest.skip(
             "PostgreSQL is missing: apt-get install postgresql (`make test-cluster` does it)"

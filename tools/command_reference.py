@@ -82,7 +82,6 @@ PAGES = {
     "serve": "../how-to/web-ui.md",
     "lint": "../how-to/lint.md",
     "check": "../how-to/scan.md",
-    "fleet": "../how-to/fleet.md",
     "gitops": "../how-to/gitops.md",
     "verify": "../how-to/metric-checks.md",
     "etcd": "../how-to/restore-etcd.md",

@@ -187,7 +187,7 @@ SHARDS = {
         newest=False,
     ),
     "recovery": Tier(
-        "etcd restores and downgrades, and fleet failover",
+        "etcd restores and downgrades, and takeover by another runner",
         exclusive_labs=_labs("two_workers"),
         parallel_labs=_labs("restore", "etcd_downgrade"),
     ),

@@ -43,11 +43,6 @@ groups:
     labels: {severity: page}
     annotations:
       summary: "Requests to {{ $labels.probe }} of {{ $labels.cluster }} are failing during the upgrade."
-  - alert: PawlSchedulerStalled
-    expr: time() - pawl_scheduler_last_run_timestamp_seconds > 300
-    labels: {severity: ticket}
-    annotations:
-      summary: "The fleet scheduler has stalled. Run `pawl fleet status` for details."
   - alert: PawlServerDown
     expr: absent(pawl_build_info)
     for: 5m

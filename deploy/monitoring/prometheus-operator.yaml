@@ -1,4 +1,4 @@
-# Monitors the web UI of deploy/fleet/web-ui.yaml with prometheus-operator (docs/how-to/web-ui.md).
+# Monitors the web UI of deploy/web-ui/web-ui.yaml with prometheus-operator (docs/how-to/web-ui.md).
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
@@ -64,11 +64,6 @@ spec:
       labels: {severity: page}
       annotations:
         summary: "Requests to {{ $labels.probe }} of {{ $labels.cluster }} are failing during the upgrade."
-    - alert: PawlSchedulerStalled
-      expr: time() - pawl_scheduler_last_run_timestamp_seconds > 300
-      labels: {severity: ticket}
-      annotations:
-        summary: "The fleet scheduler has stalled. Run `pawl fleet status` for details."
     - alert: PawlServerDown
       expr: absent(pawl_build_info)
       for: 5m

@@ -41,11 +41,11 @@ from pawl.core.verify.analysis.evaluation import evaluate_checks
 from pawl.core.verify.analysis.rules import Rule
 from pawl.core.verify.checks.collector import ComparisonScope, MetricsCollector
 from pawl.core.verify.checks.silencing import Silencer, SilenceSetup
-from support.fleet import Site
 from support.lab.prometheus import TIMEOUT_SECONDS, binary, prometheus, query_prometheus, serve
 from support.paths import FIXTURES, ROOT
 from support.pki import credentials
 from support.ports import free_port
+from support.sites import Site
 
 STEP = 30.0
 DAY = 86400.0

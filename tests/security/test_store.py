@@ -1,4 +1,4 @@
-"""The fleet database holds the approvals for every cluster, so the server must be authenticated."""
+"""A shared database holds the approvals for every cluster, so the server must be authenticated."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from pawl.core.model.errors import PawlError
-from pawl.fleet.store.fleet_prober import CHUNK_BYTES, FleetProber
-from pawl.fleet.store.postgres import Database
+from pawl.postgres.database import Database
+from pawl.postgres.prober import CHUNK_BYTES, PostgresProber
 from pawl.web.user_impact import UserImpact
 from support.cluster_states import cluster, config
 
@@ -70,7 +70,7 @@ class OneChunkDatabase:
 def test_corrupt_measurements_do_not_break_the_web_ui(tmp_path: Path, piece: bytes) -> None:
     """This once stopped the polling of all clusters. One megabyte can decompress to a gigabyte."""
     database: Any = OneChunkDatabase(piece)
-    prober = FleetProber(config(cluster()), tmp_path, database, "shop")
+    prober = PostgresProber(config(cluster()), tmp_path, database, "shop")
     assert not UserImpact(prober).read()
     with pytest.raises(PawlError, match="measurements of shop are corrupt"):
         prober.read("probe-1", 0, 100)

@@ -49,7 +49,7 @@ def test_owner_must_be_one_address_in_an_allowed_domain(owner: str) -> None:
 
 @pytest.mark.parametrize("method", ["evict", "restart"])
 def test_huge_grace_period_gives_a_bounded_prediction(method: Method) -> None:
-    """Otherwise neither the plan nor the fleet page could format the completion date."""
+    """Otherwise neither the plan nor the web UI could format the completion date."""
     shape = PodShape(grace=2.0**63, pre_stop=2.0**63, probe_delay_seconds=2.0**31)
     pod = Controller(kind="Deployment", namespace="ns", name="web", shape=shape, min_ready=2.0**31)
     times = predict_move_times(pod, method, (), 0)

@@ -16,8 +16,8 @@ from pawl.core.model.events import RunStarted
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.settings.web_ui import WebUiConfig
 from pawl.web.access import Forbidden, authenticate
-from support.fleet import RecordingLauncher, Site, client_with_decisions
 from support.hostile_input import TEXTS
+from support.sites import RecordingLauncher, Site, signed_in_client
 
 STEERS = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 
@@ -53,7 +53,7 @@ def test_cluster_text_is_escaped_on_every_page(tmp_path: Path, text: str) -> Non
     site.with_wait_reason(value)
 
     async def run() -> None:
-        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
+        async with signed_in_client(tmp_path, RecordingLauncher()) as client:
             for path in ("/", "/cluster/shop", f"/cluster/shop/plan/{site.plan.digest}"):
                 response = await client.get(path)
                 assert response.status_code == 200
@@ -73,17 +73,17 @@ def test_cluster_text_is_escaped_on_every_page(tmp_path: Path, text: str) -> Non
 
 
 def test_markup_in_a_name_is_escaped(tmp_path: Path) -> None:
-    """A cluster with an unreadable file is named after its directory, and wave names are free
-    text."""
+    """A cluster with an unreadable file is named after its directory."""
     name = "<img onerror=alert(1)>&'\"%2f"
+    Site(tmp_path, "valid")
     (tmp_path / name).mkdir()
     (tmp_path / name / "pawl.yaml").write_text("cluster: [")
 
     async def run() -> None:
-        async with client_with_decisions(tmp_path, RecordingLauncher(), (name,)) as client:
-            page = ParsedPage((await client.get("/")).text)
+        async with signed_in_client(tmp_path, RecordingLauncher()) as client:
+            page = ParsedPage((await client.get("/?only=attention")).text)
             assert "img" not in {tag for tag, _ in page.tags}
-            assert page.text.count(name) == 3, "once each as the wave, the cluster and the path"
+            assert page.text.count(name) == 2, "once each as the cluster and the path"
             [link] = {a["href"] for _, a in page.tags if "/cluster/" in (a.get("href") or "")}
             response = await client.get(link or "")
             assert (response.status_code, "is not YAML" in response.text) == (409, True)

@@ -24,18 +24,18 @@ from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.schedule import Freeze
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.virtual import EPOCH, run_virtual
-from support.fleet import Site, fleet_yaml
 from support.sim.harness import EffectRecorder
 from support.sim.windows import FAST_POLICY, approved_digest
+from support.sites import Site
 
 FREEZE = {"from": "2027-01-01", "until": "2027-01-16", "reason": "An incident"}
 FREEZE_END = EPOCH + 40 * 3600.0
 
 
 def freeze(file: Path) -> None:
-    """Write a freeze into a pawl.yaml or a fleet.yaml."""
+    """Write a freeze into a pawl.yaml."""
     document = yaml.safe_load(file.read_text())
-    document.get("policy", document)["freeze"] = [FREEZE]
+    document["policy"]["freeze"] = [FREEZE]
     file.write_text(yaml.safe_dump(document))
 
 
@@ -71,14 +71,13 @@ class WriteBeforeEffect(EffectRecorder):
             await self._session.clock.sleep(10.0)
 
 
-@pytest.mark.parametrize("where", ["dev-1/pawl.yaml", "fleet.yaml"])
-def test_new_freeze_stops_the_run_until_the_freeze_is_removed(tmp_path: Path, where: str) -> None:
-    site, fleet = Site(tmp_path, "dev-1"), fleet_yaml(tmp_path, ["dev"])
-    file = tmp_path / where
+def test_new_freeze_stops_the_run_until_the_freeze_is_removed(tmp_path: Path) -> None:
+    site = Site(tmp_path, "dev-1")
+    file = site.file
     before = file.read_text()
 
     async def scenario() -> None:
-        async with open_session(site.file, offline=True, fleet=fleet) as files:
+        async with open_session(site.file, offline=True) as files:
             session = session_with_schedule_of(files)
             digest = await approved_digest(session)
             result = await run(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.fleet.launch import has_live_runner
+from pawl.app.launch import has_live_runner
 from pawl.app.operator_commands import approve, run_now
 from pawl.app.plan import plan
 from pawl.app.report import report_on

@@ -63,7 +63,7 @@ class Postgres:
 
 def journal_in(server: Postgres, cluster: str) -> Journal:
     """Return a cluster's journal, using a new database connection."""
-    from pawl.fleet.store.postgres import Database
-    from pawl.fleet.store.postgres_journal import PostgresJournal
+    from pawl.postgres.database import Database
+    from pawl.postgres.journal import PostgresJournal
 
     return PostgresJournal(Database(server.url, cache_seconds=0.0), cluster)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from starlette.datastructures import Headers
 
-from pawl.core.model.settings.fleet import Wave
 from pawl.core.model.settings.web_ui import WebUiConfig
 from pawl.web import access
 from pawl.web.access import Forbidden, WebUser, check_origin, permissions_for
@@ -106,7 +105,7 @@ def test_cross_origin_request_is_rejected(site: str | None) -> None:
 def test_approval_requires_the_role_and_a_different_known_author(
     groups: str, makers: list[str] | None, barred: str
 ) -> None:
-    found = permissions_for(visitor("10.0.0.5", signed(groups=groups), PAGE), None, makers)
+    found = permissions_for(visitor("10.0.0.5", signed(groups=groups), PAGE), makers)
     assert found.operate
     assert barred in (found.approval_blocker or "")
     assert bool(found.approval_blocker) == bool(barred)
@@ -117,14 +116,4 @@ def test_non_ascii_name_matches_the_plan_author() -> None:
     sent = signed("josé@example.com".encode().decode("latin-1"), "leads")
     who = visitor("10.0.0.5", sent, PAGE)
     assert who.name == "josé@example.com"
-    assert permissions_for(who, None, ["José@laptop"]).approval_blocker
-
-
-def test_wave_restricts_its_approvers() -> None:
-    prod = Wave(name="prod", clusters=("*",), approve=("sre",))
-    for groups, barred in (("leads", "Plans in prod must be approved by sre."), ("leads, sre", "")):
-        who = visitor("10.0.0.5", signed(groups=groups), PAGE)
-        assert permissions_for(who, prod, None).approval_blocker == (barred or None)
-    assert permissions_for(
-        visitor("10.0.0.5", signed(groups="sre, staff"), PAGE), prod, None
-    ).approval_blocker
+    assert permissions_for(who, ["José@laptop"]).approval_blocker

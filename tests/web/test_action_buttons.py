@@ -2,28 +2,22 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.core.decision import approvals
 from pawl.core.decision.cluster_status import status_of_plan
 from pawl.core.model.run_state import RunState, StepState
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.scheduling.forecast import Forecast
-from pawl.core.scheduling.windows import format_time_short
-from pawl.fleet.scheduler import StartDecision, StartNow, Wait
 from pawl.web.available_actions import ActionContext, action_buttons, describe_approval
-from support.fleet import (
+from support.sites import (
     RecordingLauncher,
     Site,
-    client_with_decisions,
-    client_with_running_board,
     healthy_cluster_plan,
-    make_board,
+    signed_in_client,
 )
 
 NOW = 1_800_000_000.0  # Fri 15 January 2027, 08:00 UTC
@@ -38,10 +32,6 @@ STARTED = replace(
     plan=PLAN.digest,
     steps={FIRST: StepState(id=FIRST, done=True), SECOND: StepState(id=SECOND, running=True)},
 )
-
-
-MISSING = Wait(approvals.plan_blocker(PLAN, RunState(), PolicyConfig()), needs_operator=True)
-"""The campaign's decision when only the approval is missing."""
 
 
 def action_context(view: RunState, *, alive: bool = False, **more: object) -> ActionContext:
@@ -65,12 +55,6 @@ def action_context(view: RunState, *, alive: bool = False, **more: object) -> Ac
             "starts Sat 08:00 UTC, done by",
         ),
         (action_context(APPROVED, launched=True), [], ""),
-        (
-            action_context(APPROVED, decision=Wait("dev comes before.")),
-            ["run-now"],
-            "The run starts immediately",
-        ),
-        (action_context(APPROVED, has_workers=True), ["run-now"], "The run starts immediately"),
         (action_context(STARTED, alive=True), ["pause", "abort"], f"pawl finishes {SECOND} first"),
         (action_context(STARTED), ["run", "abort"], "No process is running yet."),
         (
@@ -79,11 +63,9 @@ def action_context(view: RunState, *, alive: bool = False, **more: object) -> Ac
             f"resumes with {SECOND}, after 1 of {len(PLAN.steps)} steps",
         ),
         (
-            action_context(
-                replace(STARTED, outcome="interrupted", outcome_why="Ctrl-C."), has_workers=True
-            ),
-            ["resume", "abort"],
-            "after 1 of",
+            action_context(replace(STARTED, outcome="interrupted", outcome_why="Ctrl-C.")),
+            ["run", "abort"],
+            "No process is running yet.",
         ),
         (
             action_context(replace(STARTED, paused="Lunch.", paused_by="ana"), alive=True),
@@ -115,33 +97,10 @@ def test_available_actions_describe_their_effect(
     assert expected in (found[0].description if found else "")
 
 
-@pytest.mark.parametrize(
-    ("launched", "decision", "starts", "expected"),
-    [
-        (
-            True,
-            None,
-            False,
-            "A pawl process is waiting for this approval. The run starts immediately",
-        ),
-        (False, None, False, "Approving does not start the run"),
-        (
-            False,
-            Wait("dev comes before."),
-            True,
-            "After that, it starts automatically. dev comes before.",
-        ),
-        (False, Wait("dev comes before."), False, "After that, `pawl fleet run` starts it."),
-        (False, StartNow(), True, "The upgrade starts automatically. The run starts immediately"),
-        (False, MISSING, True, "The upgrade starts automatically. The run starts immediately"),
-        (False, StartNow(), False, "Approving does not start the run"),
-    ],
-)
-def test_approval_describes_what_it_starts(
-    launched: bool, decision: StartDecision | None, starts: bool, expected: str
-) -> None:
-    of = action_context(RunState(), launched=launched, decision=decision, starts_runs=starts)
-    assert expected in describe_approval(of)
+def test_approval_describes_what_it_starts() -> None:
+    waiting = describe_approval(action_context(RunState(), launched=True))
+    assert "is waiting for this approval. The run starts immediately" in waiting
+    assert "Approving does not start the run" in describe_approval(action_context(RunState()))
 
 
 def test_approver_sees_when_the_window_closes() -> None:
@@ -159,34 +118,13 @@ def test_approver_sees_when_the_window_closes() -> None:
     )
 
 
-def test_queued_plan_shows_its_scheduled_start(tmp_path: Path) -> None:
-    """Regression test: `pawl fleet plan` showed the start time, but the web UI did not."""
-    Site(tmp_path, "dev-1").planned().approved()
-    prod = Site(tmp_path, "prod-1").planned()
-    board = make_board(tmp_path, ["dev", "prod"])
-
-    async def run() -> None:
-        async with client_with_running_board(board) as client:
-            with anyio.fail_after(60):
-                while not board.decisions:
-                    await anyio.sleep(0.01)
-            page = (await client.get(f"/cluster/prod-1/plan/{prod.plan.digest}")).text
-            first = board.scheduled_forecast("dev-1")
-            assert first
-            begins = format_time_short(first.ends_at, time.time(), "UTC")
-            assert f"</b> the run starts {begins}, done by about" in page
-            assert "if the preceding upgrades finish as predicted" in page
-
-    anyio.run(run)
-
-
 def test_plan_lists_the_steps_that_need_another_approval(tmp_path: Path) -> None:
     """Regression test: the page listed points of no return that `policy.approvals` did not gate."""
     site = Site(tmp_path, "shop")
     own = [replace(s, approval="") if s.approval == "etcd-last-member" else s for s in PLAN.steps]
 
     async def page() -> str:
-        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
+        async with signed_in_client(tmp_path, RecordingLauncher()) as client:
             return (await client.get(f"/cluster/shop/plan/{site.plan.digest}")).text
 
     for steps, expected in (
@@ -208,7 +146,7 @@ def test_read_only_plan_page_states_the_consequence_of_the_pending_approval(tmp_
     site.with_started_run(index)
 
     async def page() -> str:
-        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
+        async with signed_in_client(tmp_path, RecordingLauncher()) as client:
             path = f"/cluster/shop/plan/{site.plan.digest}"
             return (await client.get(path, headers={"X-Forwarded-Groups": "guests"})).text
 

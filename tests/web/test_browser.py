@@ -18,8 +18,8 @@ import pytest
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.events import StepDone
 from support.browser import HAS_CHROMEDRIVER, Browser, driver, wait_for_url
-from support.fleet import ROLES, Site, fleet_yaml
 from support.ports import free_port
+from support.sites import ROLES, Site, served_files
 
 pytestmark = [
     pytest.mark.system,
@@ -27,11 +27,11 @@ pytestmark = [
 ]
 
 PHONE = {"width": 390, "height": 800}
-PICTURE_HEIGHTS = {"fleet": 695, "run": 1036, "plan": 930}
+PICTURE_HEIGHTS = {"overview": 695, "run": 1036, "plan": 930}
 POINTS_OF_NO_RETURN = ("etcd-last-member", "control-plane-finalize")
 
 
-class Fleet:
+class WebUi:
     """`pawl serve` with several clusters, and a browser that is signed in as lea."""
 
     def __init__(self, at: Path, url: str, browser: Browser, sites: dict[str, Site]) -> None:
@@ -55,13 +55,13 @@ def _sites(at: Path) -> dict[str, Site]:
 
 
 @pytest.fixture(scope="module")
-def fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
-    at = tmp_path_factory.mktemp("fleet")
+def web_ui(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WebUi]:
+    at = tmp_path_factory.mktemp("web_ui")
     sites = _sites(at)
     sites["prod-crm-2"].with_probe_results()
-    file = fleet_yaml(at, trusted_proxies=["127.0.0.1"], **ROLES)
+    files = served_files(at, trusted_proxies=["127.0.0.1"], **ROLES)
     url = f"127.0.0.1:{free_port()}"
-    argv = [sys.executable, "-m", "pawl", "serve", str(file), "--listen", url]
+    argv = [sys.executable, "-m", "pawl", "serve", *map(str, files), "--listen", url]
     server = subprocess.Popen(argv)
     try:
         wait_for_url(f"http://{url}/", server)
@@ -71,41 +71,41 @@ def fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
         with driver() as address:
             browser = Browser(address)
             browser.headers(**{"X-Forwarded-User": "lea", "X-Forwarded-Groups": "leads"})
-            yield Fleet(at, f"http://{url}", browser, sites)
+            yield WebUi(at, f"http://{url}", browser, sites)
             browser.close()
     finally:
         server.terminate()
         server.wait()
 
 
-def test_views_are_accessible_in_light_dark_and_phone_layouts(fleet: Fleet) -> None:
+def test_views_are_accessible_in_light_dark_and_phone_layouts(web_ui: WebUi) -> None:
     """Checks for axe violations, Content Security Policy errors and horizontal overflow."""
-    browser, pays = fleet.browser, fleet.sites["prod-pay-1"]
-    pictures = Path(os.environ.get("PICTURES") or fleet.at)
+    browser, pays = web_ui.browser, web_ui.sites["prod-pay-1"]
+    pictures = Path(os.environ.get("PICTURES") or web_ui.at)
     views = {
-        "fleet": "/",
+        "overview": "/",
         "run": "/cluster/prod-crm-2",
         "plan": f"/cluster/prod-pay-1/plan/{pays.plan.digest}",
     }
     for name, path in views.items():
         for dark in (True, False):
             browser.set_appearance(dark=dark, width=1200, height=PICTURE_HEIGHTS[name])
-            browser.open(fleet.url + path)
+            browser.open(web_ui.url + path)
             assert browser.barriers() == [], f"{name}, dark: {dark}"
         if name == "run":
             browser.until("service web", "#latency-chart")
         browser.save_screenshot(pictures / f"serve-{name}.png")
         browser.set_appearance(**PHONE)
-        browser.open(fleet.url + path)
+        browser.open(web_ui.url + path)
         width = browser.run("return document.documentElement.scrollWidth")
         assert width <= PHONE["width"], f"{name} is wider than a phone"
         browser.set_appearance()
     assert browser.console_errors() == []
 
 
-def test_live_updates_preserve_typed_input_and_expanded_lists(fleet: Fleet) -> None:
-    browser, crm = fleet.browser, fleet.sites["prod-crm-2"]
-    browser.open(f"{fleet.url}/cluster/prod-crm-2")
+def test_live_updates_preserve_typed_input_and_expanded_lists(web_ui: WebUi) -> None:
+    browser, crm = web_ui.browser, web_ui.sites["prod-crm-2"]
+    browser.open(f"{web_ui.url}/cluster/prod-crm-2")
     browser.type("[action$=pause] [name=reason]", "half a sen")
     browser.click("#nodes summary")
     step = crm.plan.steps[crm.steps_before("upgrade/worker-38")].id
@@ -117,19 +117,19 @@ def test_live_updates_preserve_typed_input_and_expanded_lists(fleet: Fleet) -> N
     assert browser.run("return document.querySelector('[action$=pause] [name=reason]').value") == (
         "half a sen"
     )
-    browser.open(fleet.url)
+    browser.open(web_ui.url)
     crm.with_wait_reason("node worker-19 is next.")
     browser.until("node worker-19 is next.", ".rows")
     assert browser.console_errors() == []
 
 
-def test_plan_can_be_approved_without_javascript(fleet: Fleet) -> None:
-    pays = fleet.sites["prod-pay-1"]
+def test_plan_can_be_approved_without_javascript(web_ui: WebUi) -> None:
+    pays = web_ui.sites["prod-pay-1"]
     with driver() as address:
         browser = Browser(address, scripts=False)
         try:
             browser.headers(**{"X-Forwarded-User": "lea", "X-Forwarded-Groups": "leads"})
-            browser.open(fleet.url)
+            browser.open(web_ui.url)
             browser.click(".approval .button")
             browser.type("#approval [name=reason]", "CHG-4711")
             browser.click("#approval button")

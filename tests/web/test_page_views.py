@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import resource
-import shutil
 import socket
 import sqlite3
 import subprocess
@@ -19,43 +18,38 @@ from zoneinfo import ZoneInfo
 
 import anyio
 import httpx2
-import msgspec
 import pytest
-import yaml
 from msgspec.structs import replace
 
-from pawl.app.fleet.launch import LAUNCH_FILE, Launcher, backoff_until
+from pawl.app.launch import LAUNCH_FILE, Launcher
 from pawl.app.operator_commands import record_plan_author
-from pawl.app.report import IMPACT_EVIDENCE, record_unannounced_outages
+from pawl.app.report import record_unannounced_outages
 from pawl.app.wiring import open_session
-from pawl.core.adapters.config.fleet import load_fleet
 from pawl.core.adapters.store import SqliteJournal
 from pawl.core.engine.identity import holder_identity
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.events import (
     Approved,
-    Evidence,
     OutageChanged,
     RegressionsFound,
     RunEnded,
     RunStarted,
 )
 from pawl.core.model.outages import Outage, Regression
-from pawl.core.report.indicators import Indicator
-from pawl.fleet.scheduler import StartDecision, StartNow, Wait
 from pawl.web import pages
-from pawl.web.dashboard import NOT_SCHEDULED_YET, SCHEDULE_INTERVAL, Dashboard
+from pawl.web.dashboard import Dashboard
 from pawl.web.dashboard_cluster import DashboardCluster
+from pawl.web.served_clusters import load_served_clusters
 from pawl.web.server import MAX_STREAMS_PER_USER, application
-from support.fleet import (
+from support.sites import (
     LEA,
     RecordingLauncher,
     Site,
-    client_with_decisions,
     client_with_running_board,
-    fleet_yaml,
     make_board,
+    served_files,
+    signed_in_client,
 )
 
 
@@ -75,7 +69,7 @@ def test_clusters_that_need_attention_are_listed_first_with_a_reason(tmp_path: P
     unapproved = Site(tmp_path, "g-unapproved").planned()
 
     async def run() -> None:
-        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
+        async with signed_in_client(tmp_path, RecordingLauncher()) as client:
             page = (await client.get("/")).text
             named = re.findall(r'<a href="/cluster/([^"]+)">', page)
             order = [
@@ -107,7 +101,7 @@ def test_approval_records_the_user_and_reason_and_starts_the_run(tmp_path: Path)
     site, launcher = Site(tmp_path, "shop").planned(), RecordingLauncher()
 
     async def run() -> None:
-        async with client_with_decisions(tmp_path, launcher) as client:
+        async with signed_in_client(tmp_path, launcher) as client:
             digest = site.plan.digest
             page = (await client.get(f"/cluster/shop/plan/{digest}")).text
             assert "etcd-last-member" in page
@@ -130,9 +124,7 @@ def test_plan_author_cannot_approve_with_the_two_person_rule(tmp_path: Path) -> 
     form = {"plan": site.plan.digest, "name": "plan"}
 
     async def run(error: str, **page: object) -> None:
-        async with client_with_decisions(
-            tmp_path, RecordingLauncher(), ("shop",), page=page
-        ) as client:
+        async with signed_in_client(tmp_path, RecordingLauncher(), page=page) as client:
             shown = (await client.get(f"/cluster/shop/plan/{site.plan.digest}")).text
             assert error in shown
             assert ("/cluster/shop/approve" in shown) == (not error)
@@ -172,7 +164,7 @@ def test_commands_are_written_to_the_run_journal(tmp_path: Path) -> None:
     )
 
     async def run() -> None:
-        async with client_with_decisions(tmp_path, launcher) as client:
+        async with signed_in_client(tmp_path, launcher) as client:
             form = {"plan": site.plan.digest, "run": site.run, "resumes": "0", "reason": "incident"}
             assert (await client.post("/cluster/shop/pause", data=form)).status_code == 303
             view = read_run_state(site.journal, site.run)
@@ -211,7 +203,7 @@ def test_rejected_approval_changes_nothing(
     site = Site(tmp_path, "shop").planned()
 
     async def run() -> None:
-        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
+        async with signed_in_client(tmp_path, RecordingLauncher()) as client:
             data = {"plan": site.plan.digest, "name": "plan"} | form
             response = await client.post("/cluster/shop/approve", data=data, headers=headers)
             assert response.status_code == status
@@ -226,13 +218,12 @@ def test_runner_that_exits_before_starting_shows_its_error(tmp_path: Path) -> No
 
     async def run() -> None:
         launcher = Launcher()
-        async with client_with_decisions(tmp_path, launcher) as client:
+        async with signed_in_client(tmp_path, launcher) as client:
             assert (await client.get("/?only=attention")).text.count("/cluster/shop") == 0
             await client.post("/cluster/shop/run", data={"plan": site.plan.digest})
             while launcher.is_alive(site.state):
                 await anyio.sleep(0.05)
-            assert 0 < backoff_until(site.state, site.plan.digest) - time.time() <= 60
-        async with client_with_decisions(tmp_path, launcher) as client:
+        async with signed_in_client(tmp_path, launcher) as client:
             row = (await client.get("/?only=attention")).text
             assert "exited before the run started" in row
             assert "api.kubeconfig: no file at" in row
@@ -240,7 +231,7 @@ def test_runner_that_exits_before_starting_shows_its_error(tmp_path: Path) -> No
         newer = replace(site.plan.source, taken_at=time.time() + 1)
         site.plan = replace(site.plan, source=newer).with_digest()
         site.planned().approved()
-        async with client_with_decisions(tmp_path, launcher) as client:
+        async with signed_in_client(tmp_path, launcher) as client:
             assert "exited before the run started" not in (await client.get("/")).text
 
     anyio.run(run)
@@ -251,7 +242,7 @@ def test_start_is_not_offered_while_a_runner_is_launched(tmp_path: Path) -> None
     site = Site(tmp_path, "shop").planned().approved()
 
     async def run() -> None:
-        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
+        async with signed_in_client(tmp_path, RecordingLauncher()) as client:
             assert ">Start<" in (await client.get("/cluster/shop")).text
             (site.state / LAUNCH_FILE).write_text(holder_identity())
             assert ">Start<" not in (await client.get("/cluster/shop")).text
@@ -259,13 +250,14 @@ def test_start_is_not_offered_while_a_runner_is_launched(tmp_path: Path) -> None
     anyio.run(run)
 
 
-def test_all_fleet_config_errors_are_reported_together(tmp_path: Path) -> None:
+def test_all_web_ui_config_errors_are_reported_together(tmp_path: Path) -> None:
     page = {"listen": "nowhere", "trusted_proxies": ["proxy"], "aprove": ["x"]}
-    file = fleet_yaml(
-        tmp_path, (), url="https://ops.example/pawl/", require_second_approver=True, **page
+    Site(tmp_path, "shop")
+    files = served_files(
+        tmp_path, url="https://ops.example/pawl/", require_second_approver=True, **page
     )
     with pytest.raises(ConfigError) as caught:
-        load_fleet(file)
+        load_served_clusters(files)
     text = "\n".join(caught.value.problems)
     for words in (
         "web_ui.listen: `nowhere`",
@@ -275,53 +267,8 @@ def test_all_fleet_config_errors_are_reported_together(tmp_path: Path) -> None:
         "web_ui.user_header: is missing",
     ):
         assert words in text
-    with pytest.raises(ConfigError, match="no file matches"):
-        load_fleet(fleet_yaml(tmp_path))
     with pytest.raises(ConfigError, match="users cannot sign in"):
-        load_fleet(fleet_yaml(tmp_path, approve=["leads"]))
-
-
-def test_campaign_blocks_a_run_before_its_turn(tmp_path: Path) -> None:
-    """ "Run now" overrides the campaign, but requires a reason."""
-    site, launcher = Site(tmp_path, "shop").planned().approved(), RecordingLauncher()
-
-    async def run() -> None:
-        turn = Wait("dev-1 of dev comes before.")
-        async with client_with_decisions(tmp_path, launcher, shop=turn) as client:
-            page = (await client.get("/")).text
-            assert "dev-1 of dev comes before." in page
-            assert "Done by about" not in page, "the start time is unknown"
-            form = {"plan": site.plan.digest}
-            refused = await client.post("/cluster/shop/run", data=form)
-            assert (refused.status_code, launcher.runs) == (409, [])
-            assert (await client.post("/cluster/shop/run-now", data=form)).status_code == 409
-            form["reason"] = "CVE-2027-1"
-            assert (await client.post("/cluster/shop/run-now", data=form)).status_code == 303
-            assert launcher.runs == [site.plan.digest]
-
-    anyio.run(run)
-
-
-def test_approval_takes_effect_before_the_next_campaign_decision(tmp_path: Path) -> None:
-    """Regression test: for 20 s the page still required the approval and would not start the
-    run."""
-    site, launcher = Site(tmp_path, "dev").planned(), RecordingLauncher()
-    board = make_board(tmp_path, ["dev"], starts=True)
-
-    async def run() -> None:
-        async with client_with_running_board(board, launcher) as client:
-            with anyio.fail_after(60):
-                while not board.decisions:
-                    await anyio.sleep(0.01)
-            form = {"plan": site.plan.digest, "name": "plan"}
-            assert "needs approval" in (await client.get("/cluster/dev")).text
-            assert (await client.post("/cluster/dev/approve", data=form)).status_code == 303
-            assert "needs approval" not in (await client.get("/cluster/dev")).text
-            with anyio.fail_after(SCHEDULE_INTERVAL / 2):
-                while not launcher.runs:
-                    await anyio.sleep(0.01)
-
-    anyio.run(run)
+        load_served_clusters(served_files(tmp_path, approve=["leads"]))
 
 
 SUGGESTED = re.compile(r"\bpawl (?:approve|rollback|run|report|runs abort)\b[^<]{0,12}")
@@ -340,7 +287,7 @@ def test_suggested_commands_include_the_config_path(tmp_path: Path, state: str) 
         site.with_started_run(3).ended("failed", "The disk is full: pawl run.")
 
     async def run() -> None:
-        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
+        async with signed_in_client(tmp_path, RecordingLauncher()) as client:
             guest = {"X-Forwarded-Groups": "guests"}
             for path in ("/", "/cluster/shop", f"/cluster/shop/plan/{site.plan.digest}"):
                 found = SUGGESTED.findall((await client.get(path, headers=guest)).text)
@@ -350,13 +297,12 @@ def test_suggested_commands_include_the_config_path(tmp_path: Path, state: str) 
     anyio.run(run)
 
 
-def test_times_use_the_time_zone_of_the_fleet_windows(tmp_path: Path) -> None:
+def test_times_use_the_time_zone_of_the_windows(tmp_path: Path) -> None:
     """Times include the day and zone, because a run can span nights and users may be elsewhere."""
-    Site(tmp_path, "shop").planned().approved().with_started_run(3).with_probe_results()
-    file = fleet_yaml(tmp_path, ["shop"])
     window = {"rule": "FREQ=DAILY", "duration": 90_000, "zone": "Asia/Kolkata"}
-    file.write_text(yaml.safe_dump(yaml.safe_load(file.read_text()) | {"window": [window]}))
-    board = Dashboard.from_fleet(load_fleet(file))
+    site = Site(tmp_path, "shop", {"window": [window]})
+    site.planned().approved().with_started_run(3).with_probe_results()
+    board = Dashboard(load_served_clusters([site.file]))
     here = httpx2.ASGITransport(application(board, RecordingLauncher()), client=("127.0.0.1", 1))
 
     async def run() -> None:
@@ -378,10 +324,11 @@ def test_cluster_with_an_invalid_config_is_shown_but_accepts_no_commands(tmp_pat
         Site(tmp_path, "shop").planned().approved().with_started_run(3, alive=False),
         RecordingLauncher(),
     )
+    Site(tmp_path, "valid")
     site.file.write_text(site.file.read_text() + "\nhosst: []\n")
 
     async def run() -> None:
-        async with client_with_decisions(tmp_path, launcher) as client:
+        async with signed_in_client(tmp_path, launcher) as client:
             for path in ("/", "/cluster/shop", f"/cluster/shop/plan/{site.plan.digest}"):
                 response = await client.get(path)
                 assert response.status_code == 200
@@ -393,63 +340,9 @@ def test_cluster_with_an_invalid_config_is_shown_but_accepts_no_commands(tmp_pat
     anyio.run(run)
 
 
-def test_no_new_run_starts_without_a_campaign_decision(tmp_path: Path) -> None:
-    dev, prod = (Site(tmp_path, name).planned().approved() for name in ("dev", "prod"))
-    dev.with_started_run(3, alive=False)
-    launcher = RecordingLauncher()
-
-    async def run() -> None:
-        async with client_with_decisions(tmp_path, launcher, ("dev", "prod")) as client:
-            refused = await client.post("/cluster/prod/run", data={"plan": prod.plan.digest})
-            assert (refused.status_code, launcher.runs) == (409, [])
-            assert "No scheduling decision is available" in refused.text
-            await client.post("/cluster/dev/run", data={"plan": dev.plan.digest, "run": dev.run})
-            assert launcher.runs == [dev.run], "a run that has started can resume"
-
-    anyio.run(run)
-
-
-def test_promotion_blocker_can_be_accepted_in_the_web_ui(tmp_path: Path) -> None:
-    dev = Site(tmp_path, "dev").with_completed_run()
-    Site(tmp_path, "prod").planned().approved()
-    failed = Indicator(
-        name="api", value="3", target="0", ok=False, description="3 requests of api new failed."
-    )
-    data = msgspec.json.encode([failed]).decode()
-    dev.journal.append(Evidence(at=time.time(), run=dev.run, name=IMPACT_EVIDENCE, data=data))
-    board = make_board(tmp_path, ["dev", "prod"])
-
-    async def run() -> None:
-        async with client_with_running_board(board) as client:
-            with anyio.fail_after(60):
-                while board.clusters["dev"].status.kind != "approval":
-                    await anyio.sleep(0.01)
-            assert "dev of dev blocks promotion: 3 requests" in (await client.get("/")).text
-            place = f"/cluster/dev/plan/{dev.plan.digest}"
-            assert "Reason why this should not block the rollout" in (await client.get(place)).text
-            guest = {"X-Forwarded-Groups": "guests"}
-            accepts = f"pawl approve --config {dev.file} run-dev --reason"
-            assert accepts in (await client.get(place, headers=guest)).text
-            form = {
-                "plan": dev.plan.digest,
-                "name": dev.run,
-                "reason": "The balancer was recreated.",
-            }
-            responses = [
-                await client.post("/cluster/dev/approve", data=data, headers=headers)
-                for data, headers in ((form, guest), ({**form, "reason": " "}, {}), (form, {}))
-            ]
-            assert [a.status_code for a in responses] == [403, 409, 303]
-            assert board.clusters["dev"].status.kind == "done"
-
-    anyio.run(run)
-    given = [e for e in dev.journal.events("") if isinstance(e, Approved) and e.name == dev.run]
-    assert [(e.by, e.why) for e in given] == [("lea", "The balancer was recreated.")]
-
-
 def test_streams_are_limited_per_user_and_need_a_known_cluster(tmp_path: Path) -> None:
     Site(tmp_path, "shop").planned()
-    board = Dashboard.from_fleet(load_fleet(fleet_yaml(tmp_path, trusted_proxies=["10.0.0.5"])))
+    board = Dashboard(load_served_clusters(served_files(tmp_path, trusted_proxies=["10.0.0.5"])))
     proxy = httpx2.ASGITransport(
         application(board, RecordingLauncher(), stream_lifetime=600), client=("10.0.0.5", 1)
     )
@@ -474,8 +367,8 @@ def test_streams_are_limited_per_user_and_need_a_known_cluster(tmp_path: Path) -
 def test_stream_ends_so_that_revoked_users_get_no_updates(tmp_path: Path) -> None:
     """The proxy authenticates each request, so pawl cannot see a revocation during a stream."""
     site = Site(tmp_path, "shop").planned()
-    board = Dashboard.from_fleet(
-        load_fleet(fleet_yaml(tmp_path, trusted_proxies=["10.0.0.5"], view=["leads"]))
+    board = Dashboard(
+        load_served_clusters(served_files(tmp_path, trusted_proxies=["10.0.0.5"], view=["leads"]))
     )
     app = application(board, RecordingLauncher(), stream_lifetime=0.2)
     proxy = httpx2.ASGITransport(app, client=("10.0.0.5", 1))
@@ -499,30 +392,11 @@ def test_stream_ends_so_that_revoked_users_get_no_updates(tmp_path: Path) -> Non
     anyio.run(run)
 
 
-def test_stale_campaign_decision_is_discarded_when_the_config_is_unreadable(
-    tmp_path: Path,
-) -> None:
-    site = Site(tmp_path, "dev").planned().approved()
-    board = Dashboard.from_fleet(load_fleet(fleet_yaml(tmp_path, ["dev"])))
-
-    async def decided(expected: StartDecision) -> None:
-        async with anyio.create_task_group() as group:
-            group.start_soon(board.poll_forever)
-            group.start_soon(board.schedule_forever, None)
-            with anyio.fail_after(60):
-                while board.decision("dev") != expected:
-                    await anyio.sleep(0.01)
-            group.cancel_scope.cancel()
-
-    anyio.run(decided, StartNow())
-    site.file.write_text("cluster: [")
-    anyio.run(decided, NOT_SCHEDULED_YET)
-
-
-def test_fleet_config_is_reloaded_and_its_errors_are_shown(tmp_path: Path) -> None:
+def test_config_is_reloaded_and_its_errors_are_shown(tmp_path: Path) -> None:
     Site(tmp_path, "dev")
-    read = partial(load_fleet, fleet_yaml(tmp_path, ["dev", "prod"]))
-    board = Dashboard.from_fleet(read())
+    prod = Site(tmp_path, "prod").file
+    read = partial(load_served_clusters, served_files(tmp_path))
+    board = Dashboard(read())
 
     async def until(true: Callable[[], object]) -> None:
         with anyio.fail_after(60):
@@ -535,18 +409,18 @@ def test_fleet_config_is_reloaded_and_its_errors_are_shown(tmp_path: Path) -> No
             group.start_soon(board.reload_forever, read, 0.01)
             await until(lambda: board.clusters["dev"].status.kind == "idle")
             seen = board.clusters["dev"]
-            Site(tmp_path, "prod")
-            await until(lambda: "prod" in board.clusters)
-            fleet_yaml(tmp_path, ["dev", "prod"], aprove=["leads"])
+            prod.write_text(prod.read_text().replace("cluster: prod", "cluster: shop"))
+            await until(lambda: set(board.clusters) == {"dev", "shop"})
+            prod.write_text(
+                prod.read_text().replace("web_ui: {}", "web_ui: {scrapers: [10.0.0.9]}")
+            )
             await until(lambda: board.config_error)
-            shown = pages.fleet_page(board, pages.ClusterFilter()).parts["totals"]
-            assert "did you mean <code>approve</code>?" in shown
-            assert set(board.clusters) == {"dev", "prod"}
-            shutil.rmtree(tmp_path / "prod")
-            fleet_yaml(tmp_path, ["prod"], view=["staff"], trusted_proxies=["10.0.0.5"])
-            await until(lambda: "prod" not in board.clusters)
-            assert (board.config_error, board.fleet.web_ui.view) == (None, ("staff",))
-            assert (board.clusters["dev"], board.waves["dev"]) == (seen, None)
+            shown = pages.overview_page(board, pages.ClusterFilter()).parts["totals"]
+            assert "web_ui: differs from that of" in shown
+            assert not board.served.web_ui.scrapers
+            served_files(tmp_path, view=["staff"], trusted_proxies=["10.0.0.5"])
+            await until(lambda: board.served.web_ui.view == ("staff",) and not board.config_error)
+            assert board.clusters["dev"] is seen
             group.cancel_scope.cancel()
 
     anyio.run(run)
@@ -559,31 +433,27 @@ class Unreadable(DashboardCluster):
         raise OSError(24, "Too many open files")
 
 
-def test_unexpected_error_does_not_stop_polling_or_scheduling(tmp_path: Path) -> None:
-    class FailingLauncher(RecordingLauncher):
-        def run(self, config: Path, state_dir: Path, plan_or_run: str) -> None:
-            super().run(config, state_dir, plan_or_run)
-            raise OSError(24, "Too many open files")
+def test_unexpected_error_does_not_stop_polling(tmp_path: Path) -> None:
+    site = Site(tmp_path, "dev").planned().approved()
+    board = make_board(tmp_path)
+    board.clusters = {"broken": Unreadable(site.file, "broken"), **board.clusters}
+    anyio.run(board.poll)
+    assert "Too many open files" in board.clusters["broken"].status.why
+    assert board.clusters["dev"].status.kind == "waiting"
 
-    site, launcher = Site(tmp_path, "dev").planned().approved(), FailingLauncher()
-    boards = (
-        Dashboard([Unreadable(site.file, "broken"), DashboardCluster(site.file, "dev")]),
-        Dashboard([DashboardCluster(site.file, "dev")], load_fleet(fleet_yaml(tmp_path, ["dev"]))),
-    )
 
-    async def scenario() -> None:
-        async with anyio.create_task_group() as group:
-            for board in boards:
-                group.start_soon(board.poll_forever)
-                group.start_soon(board.schedule_forever, launcher)
-            with anyio.fail_after(60):
-                while not launcher.runs or boards[0].clusters["dev"].status.kind != "waiting":
-                    await anyio.sleep(0.01)
-            await anyio.sleep(0)  # An unhandled error would have ended the group by now.
-            group.cancel_scope.cancel()
+def test_cluster_is_still_polled_after_the_clock_is_set_back(tmp_path: Path) -> None:
+    site = Site(tmp_path, "dev").planned().approved().with_started_run(3)
+    seen = DashboardCluster(site.file, "dev")
 
-    anyio.run(scenario)
-    assert "Too many open files" in boards[0].clusters["broken"].status.why
+    async def run() -> None:
+        await seen.poll(time.time() + 86_400.0)
+        assert seen.status.kind == "running"
+        (site.state / "lock").unlink()
+        await seen.poll(time.time())
+        assert seen.status.kind == "stopped"
+
+    anyio.run(run)
 
 
 def test_server_raises_its_open_file_limit(tmp_path: Path) -> None:
@@ -612,7 +482,7 @@ def test_run_of_a_replaced_container_can_be_restarted(tmp_path: Path) -> None:
     )
 
     async def run() -> None:
-        async with client_with_decisions(tmp_path, launcher) as client:
+        async with signed_in_client(tmp_path, launcher) as client:
             assert "No local pawl process is running it" in (await client.get("/")).text
             form = {"plan": site.plan.digest, "run": site.run}
             assert (await client.post("/cluster/shop/run", data=form)).status_code == 303
@@ -658,7 +528,7 @@ def test_rollback_and_outages_are_not_shown_as_a_success(tmp_path: Path) -> None
         RunEnded(at=now, run=site.run, outcome="done"),
     ):
         site.journal.append(event)
-    board = make_board(tmp_path, ["dev"])
+    board = make_board(tmp_path)
 
     async def run() -> None:
         async with client_with_running_board(board) as client:
@@ -681,7 +551,7 @@ def test_approver_can_accept_a_regression_with_a_reason(tmp_path: Path) -> None:
     form = {"plan": site.plan.digest, "run": site.run, "resumes": "0", "reason": "INC-1"}
 
     async def run() -> None:
-        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
+        async with signed_in_client(tmp_path, RecordingLauncher()) as client:
             for change, group, status in (
                 ({}, "guests", 403),
                 ({"reason": " "}, "leads", 409),

@@ -16,14 +16,14 @@ from pawl.core.planning.planner import plan as make_plan
 from pawl.web.pages import MAX_NODE_TILES
 from pawl.web.progress import Node, kubernetes_versions, node_groups
 from support.cluster_states import cluster, config
-from support.fleet import RecordingLauncher, Site, client_with_decisions, healthy_cluster_plan
 from support.groups import in_groups
 from support.paths import TESTS
+from support.sites import RecordingLauncher, Site, healthy_cluster_plan, signed_in_client
 
 
 def get(at: Path, path: str) -> str:
     async def run() -> str:
-        async with client_with_decisions(at, RecordingLauncher()) as client:
+        async with signed_in_client(at, RecordingLauncher()) as client:
             response = await client.get(path)
         assert response.status_code == 200
         return response.text

@@ -10,8 +10,8 @@ import pytest
 from pawl.cli import exit_codes
 from pawl.cli.main import main
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
-from support.fleet import RecordingLauncher, Site, client_with_decisions, fleet_yaml
 from support.rehearsals import FAILED_ROLLBACK, PASSED, store
+from support.sites import RecordingLauncher, Site, signed_in_client
 
 REQUIRED: dict[str, object] = {"require_rehearsal": True}
 
@@ -30,7 +30,7 @@ def test_web_ui_shows_the_rehearsal_and_approves_only_after_it_passed(tmp_path: 
     site = Site(tmp_path, "dev-1", REQUIRED).planned()
 
     async def view_and_approve() -> str:
-        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
+        async with signed_in_client(tmp_path, RecordingLauncher()) as client:
             page = await client.get(f"/cluster/dev-1/plan/{site.plan.digest}")
             await client.post("/cluster/dev-1/approve", data={"plan": site.plan.digest})
             return page.text
@@ -53,7 +53,7 @@ def test_web_ui_does_not_offer_a_rollback_that_failed_in_the_rehearsal(tmp_path:
     site.with_started_run(site.steps_before("control-plane/1.37.0/soak"))
 
     async def view() -> str:
-        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
+        async with signed_in_client(tmp_path, RecordingLauncher()) as client:
             return (await client.get("/cluster/dev-1")).text
 
     assert "This command previews the rollback" in anyio.run(view)
@@ -72,15 +72,3 @@ def test_approve_command_prints_the_rehearsal(
     assert not is_approved(site)
     assert exit_code(*command, "failed-rehearsal", "plan", "--reason", "unused") == exit_codes.DONE
     assert is_approved(site)
-
-
-def test_fleet_approval_skips_plans_without_a_required_rehearsal(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    rehearsed, other = (Site(tmp_path, f"dev-{n}", REQUIRED).planned() for n in (1, 2))
-    store(rehearsed.journal, rehearsed.plan, PASSED)
-    exit_code("fleet", "approve", "dev", "--yes", "-f", str(fleet_yaml(tmp_path, ["dev"])))
-    printed = capsys.readouterr()
-    assert "dev-1: The rehearsal passed." in printed.out
-    assert "skipped dev-2: The plan needs a rehearsal" in printed.err
-    assert (is_approved(rehearsed), is_approved(other)) == (True, False)

@@ -9,14 +9,12 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.app.fleet.launch import LAUNCH_FILE
-from pawl.app.fleet.members import open_tracked_clusters, rollout_members
-from pawl.app.fleet.tracked_cluster import START_TIMEOUT, TrackedCluster
-from pawl.core.adapters.config.fleet import load_fleet
+from pawl.app.launch import LAUNCH_FILE
 from pawl.core.decision.run_notifications import alert_for
 from pawl.core.engine.identity import holder_identity
 from pawl.core.model.events import Aborted, Paused
-from support.fleet import RecordingLauncher, Site, client_with_decisions, fleet_yaml, make_board
+from pawl.web.tracked_cluster import START_TIMEOUT, TrackedCluster
+from support.sites import RecordingLauncher, Site, make_board, signed_in_client, status_of
 
 ALL_DAY = {"window": [{"rule": "FREQ=DAILY", "duration": 86_400}]}
 NEVER = {"window": [{"rule": "FREQ=DAILY", "duration": 60}]}
@@ -39,21 +37,11 @@ def waiting(at: Path, policy: dict[str, object], by: str = GONE, *, waits: bool 
 def test_waiting_run_without_a_runner_needs_attention(
     tmp_path: Path, policy: dict[str, object]
 ) -> None:
-    """Regression test: the web UI showed nothing to do, and `pawl fleet status` showed it as
-    active."""
+    """Regression test: the web UI showed nothing to do."""
     site = waiting(tmp_path, policy)
-    fleet = load_fleet(fleet_yaml(tmp_path, ["dev"]))
-
-    async def run() -> None:
-        async with open_tracked_clusters(fleet) as clusters:
-            cluster_status = clusters[0].status
-            assert cluster_status.kind == "stopped"
-            assert f"pawl run --config {site.file} {site.run}" in cluster_status.why
-            assert alert_for(cluster_status, clusters[0].view)
-            [member] = await rollout_members(fleet, clusters)
-            assert (member.failed, member.is_active) == (cluster_status.why, False)
-
-    anyio.run(run)
+    status = status_of(site)
+    assert status.kind == "stopped"
+    assert f"pawl run --config {site.file} {site.run}" in status.why
 
 
 def test_stalled_run_shows_when_it_would_resume(tmp_path: Path) -> None:
@@ -61,7 +49,7 @@ def test_stalled_run_shows_when_it_would_resume(tmp_path: Path) -> None:
     waiting(tmp_path, ALL_DAY)
 
     async def run() -> None:
-        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
+        async with signed_in_client(tmp_path, RecordingLauncher()) as client:
             page = (await client.get("/cluster/dev-1")).text
             assert "No process is running yet. The run resumes" in page
             assert "Done by about" not in page
@@ -79,24 +67,20 @@ def test_run_blocked_by_windows_offers_run_now(tmp_path: Path, policy: dict[str,
         waiting(tmp_path, policy)
 
     async def run() -> None:
-        async with client_with_decisions(tmp_path, RecordingLauncher()) as client:
+        async with signed_in_client(tmp_path, RecordingLauncher()) as client:
             page = (await client.get("/cluster/dev-1")).text
             assert ("Run now" in page) == (policy != ALL_DAY)
 
     anyio.run(run)
 
 
-@pytest.mark.parametrize(
-    "begun", ["in a shell that lives", "by cron", "by the fleet", "by a launcher"]
-)
+@pytest.mark.parametrize("begun", ["in a shell that lives", "by cron", "by a launcher"])
 def test_run_with_a_runner_waits_for_its_window(tmp_path: Path, begun: str) -> None:
-    """This includes `pawl run --no-wait` from cron, which was once reported as stopped and blocked
-    its wave."""
+    """This includes `pawl run --no-wait` from cron, which was once reported as stopped."""
     by = holder_identity() if "shell" in begun else GONE
     site = waiting(tmp_path, tomorrow(), by, waits="cron" not in begun)
-    if "shell" not in begun and "cron" not in begun:
-        by = GONE if "fleet" in begun else holder_identity()
-        (site.state / LAUNCH_FILE).write_text(f"{by} {site.run}")
+    if "launcher" in begun:
+        (site.state / LAUNCH_FILE).write_text(holder_identity())
     seen = TrackedCluster(site.file, "dev-1")
 
     async def run() -> None:
@@ -107,12 +91,11 @@ def test_run_with_a_runner_waits_for_its_window(tmp_path: Path, begun: str) -> N
     anyio.run(run)
 
 
-def test_runnable_plan_that_is_not_picked_up_needs_attention(tmp_path: Path) -> None:
-    """Regression test: cron no longer ran `pawl fleet run`, and a window passed unnoticed."""
-    begun = waiting(tmp_path, ALL_DAY)
-    (begun.state / LAUNCH_FILE).write_text(f"{GONE} {begun.run}")
+def test_waiting_run_that_is_not_picked_up_needs_attention(tmp_path: Path) -> None:
+    """Regression test: cron no longer ran `pawl run --no-wait`, and a window passed unnoticed."""
+    begun = waiting(tmp_path, ALL_DAY, waits=False)
     Site(tmp_path, "prod-1").planned().approved()
-    board = make_board(tmp_path, ["dev", "prod"])
+    board = make_board(tmp_path)
     now = time.time()
 
     async def kinds(at: float) -> list[str]:
@@ -122,19 +105,11 @@ def test_runnable_plan_that_is_not_picked_up_needs_attention(tmp_path: Path) -> 
         return [seen.status.kind for seen in board.clusters.values()]
 
     async def run() -> None:
-        dev, prod = board.clusters.values()
+        dev = board.clusters["dev-1"]
         assert await kinds(now) == ["waiting", "waiting"]
-        assert await kinds(now + START_TIMEOUT) == ["stopped", "waiting"], "it is not prod's turn"
+        assert await kinds(now + START_TIMEOUT) == ["stopped", "waiting"], "prod has no run"
         assert "no process has picked it up" in dev.status.why
-        prod.set_may_start(allowed=True)
-        assert await kinds(now + START_TIMEOUT) == ["stopped", "waiting"]
-        assert await kinds(now + 2 * START_TIMEOUT) == ["stopped", "stopped"]
-        assert "no process has picked it up" in prod.status.why
-        alert = alert_for(prod.status, prod.view)
-        assert alert
-        assert alert.command == f"pawl run {prod.status.plan[:12]}"
-        (begun.state / LAUNCH_FILE).write_text(f"{holder_identity()} {begun.run}")
-        prod.set_may_start(allowed=False)
+        (begun.state / LAUNCH_FILE).write_text(holder_identity())
         assert await kinds(now + 2 * START_TIMEOUT) == ["waiting", "waiting"]
         for seen in board.clusters.values():
             await seen.aclose()

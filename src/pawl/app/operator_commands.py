@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from pawl.app.fleet.launch import has_live_runner
+from pawl.app.launch import has_live_runner
 from pawl.app.selection import load_plan, require_same_cluster, require_unfinished
 from pawl.core.decision.approvals import approval_names, approval_request
 from pawl.core.decision.rehearsal_policy import rehearsal_blocker

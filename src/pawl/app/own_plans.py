@@ -11,7 +11,6 @@ from msgspec.structs import asdict
 from pawl.app.check import waivers
 from pawl.app.cluster import Cluster
 from pawl.core.model.plan import Plan, digest_of
-from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.release_data.table import data_version
 
 
@@ -30,12 +29,11 @@ def is_own(cluster: Cluster, plan: Plan) -> bool:
 
 
 def _key(cluster: Cluster, plan: Plan) -> str:
-    """Return a hash of an upgrade plan and the settings that it was planned with. Settings that a
-    fleet.yaml adds at run time are excluded. So is the directory of pawl.yaml, because a CI job
-    resumes a run in a new checkout."""
+    """Return a hash of an upgrade plan and the settings that it was planned with. The schedule and
+    the web UI do not affect planning and are excluded. So is the directory of pawl.yaml, because a
+    CI job resumes a run in a new checkout."""
     config = cluster.config
-    policy = {name: getattr(config.policy, name) for name in PolicyConfig.__struct_fields__}
-    policy |= {"window": (), "freeze": (), "approvals": sorted({"plan", *config.policy.approvals})}
+    policy = asdict(config.policy) | {"window": (), "freeze": ()}
     inputs = (
         digest_of(plan),
         data_version(),

@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from itertools import chain
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -18,18 +17,13 @@ from pawl.core.engine.run_journal import APPROVALS
 from pawl.core.model.errors import PawlError
 from pawl.core.model.events import (
     Approved,
-    Evidence,
-    PackResults,
     RunStarted,
     UnannouncedDowntime,
-    decode_evidence,
-    of_type,
 )
 from pawl.core.model.replay import fold
 from pawl.core.ports.journal import Journal
 from pawl.core.report.applications import Downtime, RunOutages
 from pawl.core.report.disconnections import measure_while_connected
-from pawl.core.report.indicators import Indicator
 from pawl.core.report.measured import ProbeResults
 from pawl.core.report.report import Report, baseline_interval, build, measurement_window
 from pawl.core.report.verdict import total_downtime
@@ -40,9 +34,6 @@ if TYPE_CHECKING:  # importing this at runtime would load the whole upgrade engi
 
 MAX_RUNS_SEARCHED = 10
 """Number of recent runs to search for the run that installed a product's current release."""
-IMPACT_EVIDENCE = "user-impact"
-"""Name of the journal entry in which the machine that executed an upgrade records the user impact
-that it measured."""
 
 
 class PromotionBlocker(msgspec.Struct, frozen=True, kw_only=True):
@@ -69,16 +60,10 @@ class PromotionBlocker(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def promotion_blocker(cluster: Cluster, run: str) -> PromotionBlocker | None:
-    """Return the problems in a completed run that block other clusters, or None if it had none.
-
-    Prober records stay on the runner that collected them. If runners share a journal, this function
-    therefore uses the summaries that each runner wrote there.
-    """
-    events = cluster.journal.events(run)
-    recorded = decode_evidence(events, IMPACT_EVIDENCE, list[Indicator])
-    indicators = chain.from_iterable(recorded) if recorded else report_on(cluster, run).indicators
-    missed = [indicator for indicator in indicators if indicator.ok is False]
-    checks = not_passed(o for event in of_type(events, PackResults) for o in event.outcomes)
+    """Return the problems in a completed run that block other clusters, or None if it had none."""
+    report = report_on(cluster, run)
+    missed = [indicator for indicator in report.indicators if indicator.ok is False]
+    checks = not_passed(report.packs)
     problems = dict.fromkeys(
         text.rstrip(".")
         for text in (*(i.description for i in missed), *(check.why for check in checks))
@@ -88,7 +73,7 @@ def promotion_blocker(cluster: Cluster, run: str) -> PromotionBlocker | None:
     why = f"{'. '.join(problems)}."
     return PromotionBlocker(
         run=run,
-        plan=fold(events).plan,
+        plan=report.plan,
         why=why,
         is_data_loss=any(indicator.data_integrity for indicator in missed),
     )
@@ -111,23 +96,9 @@ def installing_runs(journal: Journal) -> dict[str, str]:
     return found
 
 
-async def record_user_impact(cluster: Cluster, run: str) -> None:
-    """Write the availability targets that an upgrade missed to the journal, so that pawl processes
-    on other machines can read them.
-
-    Reading hours of prober records takes seconds. It runs in a thread because this process must
-    keep renewing the Leases of other runs.
-    """
-    report = await to_thread.run_sync(_report_builder(cluster, run))
-    data = msgspec.json.encode([i for i in report.indicators if i.ok is False]).decode()
-    cluster.journal.append(
-        Evidence(at=cluster.clock.now(), run=run, name=IMPACT_EVIDENCE, data=data)
-    )
-
-
 async def record_unannounced_outages(cluster: Cluster, run: str) -> tuple[Downtime, ...]:
-    """Return the outages of a run that are incidents, and journal a summary of them for the fleet
-    overview."""
+    """Return the outages of a run that are incidents, and journal a summary of them for the web
+    UI."""
     outages = tuple(r for r in (await read_report(cluster, run)).applications if r.is_incident)
     if outages:
         summary, now = total_downtime(outages), cluster.clock.now()

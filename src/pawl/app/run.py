@@ -16,10 +16,10 @@ from pawl.app.execution import (
     run_with_prober,
     stop_prober,
 )
-from pawl.app.fleet.launch import has_live_runner
+from pawl.app.launch import has_live_runner
 from pawl.app.monitoring import monitored, with_heartbeat
 from pawl.app.progress import SILENT, Progress, RunResult
-from pawl.app.report import record_unannounced_outages, record_user_impact
+from pawl.app.report import record_unannounced_outages
 from pawl.app.rollback import roll_back_if_checks_failed
 from pawl.app.selection import require_same_cluster, require_unfinished, select_run
 from pawl.core.decision import approvals
@@ -160,8 +160,6 @@ async def _run(
             _record_window_wait(cluster, view, ended, wait=wait)
         return RunResult(run=run, ended=ended, until=hold.until)
     result = await monitored(cluster, run, progress, execute)
-    if result.ended and cluster.config.store:
-        await record_user_impact(cluster, run)
     if result.done and (outages := await record_unannounced_outages(cluster, run)):
         progress.on_message(
             f"unannounced downtime: {total_downtime(outages)}; see pawl report {run}"
@@ -238,8 +236,8 @@ def _record_window_wait(cluster: Cluster, view: RunState, ended: RunEnded, *, wa
     This also applies to a run that was resumed or interrupted.
 
     If this process will wait and continue the run, that is noted in the lock. Without these
-    records, the fleet would treat the run as active or as abandoned. With a shared `store` the note
-    is unnecessary, because the workers pick up waiting runs.
+    records, the web UI would show the run as active or as abandoned. With a shared `store`, the
+    web UI cannot read the note and assumes that a job continues the run.
     """
     will_continue = (
         wait and not cluster.config.store and not has_live_runner(cluster.lock, view.run)

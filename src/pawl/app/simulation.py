@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from pawl.app.session.complete import Session
-from pawl.core.adapters.config.schedule_files import ScheduleFiles
+from pawl.core.adapters.config.schedule_file import ScheduleFile
 from pawl.core.adapters.store import FileLock, SqliteJournal
 from pawl.core.model.errors import ConfigError, PawlError
 from pawl.core.model.events import AnyEvent
@@ -42,7 +42,7 @@ class SimulatedSession(Session):
     """A session whose cluster is simulated and persists between processes."""
 
     def __init__(
-        self, config: Config, path: Path, stack: AsyncExitStack, files: ScheduleFiles
+        self, config: Config, path: Path, stack: AsyncExitStack, files: ScheduleFile
     ) -> None:
         super().__init__(config, path, stack, files)
         self._file = file = WorldFile(self.state_dir, World(created_at=0.0))

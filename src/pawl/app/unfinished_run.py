@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from pawl.app.cluster import Cluster
-from pawl.app.fleet.launch import has_live_runner
+from pawl.app.launch import has_live_runner
 from pawl.core.decision.cluster_status import status_of_plan
 from pawl.core.decision.leftovers import describe_leftovers
 from pawl.core.engine.run_journal import read_run_state

@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 @asynccontextmanager
 async def open_session(
-    path: Path | str | None = None, *, offline: bool = False, fleet: Path | None = None
+    path: Path | str | None = None, *, offline: bool = False
 ) -> AsyncIterator[Session]:
     """Load a pawl.yaml and yield a session for the cluster that it describes.
 
@@ -29,19 +29,17 @@ async def open_session(
         path: The pawl.yaml to load. Defaults to the file that `find_config` finds.
         offline: Skip the checks of credential files. Use this for commands that need only the
             journal, so that a missing key cannot block `pawl runs pause`.
-        fleet: A fleet.yaml whose maintenance windows and change freezes also apply to this cluster,
-            and whose web UI shows its runs.
 
     Raises:
         ConfigError: The configuration is invalid. The error lists every problem.
     """
-    from pawl.core.adapters.config import find_config
-    from pawl.core.adapters.config.schedule_files import ScheduleFiles, load_with_fleet
+    from pawl.core.adapters.config import find_config, load_config
+    from pawl.core.adapters.config.schedule_file import ScheduleFile
 
     found = find_config(path)
-    config = load_with_fleet(found, fleet, offline=offline)
+    config = load_config(found, offline=offline)
     async with AsyncExitStack() as stack:
-        files = ScheduleFiles(config, found, fleet)
+        files = ScheduleFile(config, found)
         if config.simulator is None:
             yield Session(config, found, stack, files)
         else:

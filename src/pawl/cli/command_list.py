@@ -34,7 +34,6 @@ COMMANDS: tuple[tuple[str, str, str, str], ...] = (
     ("Check", "check", "check.group:app", "Choose a version, scan the cluster or rehearse a plan."),
     ("Check", "verify", "commands.verify:app", "Compare metrics, and measure availability."),
     ("Automate", "serve", "commands.serve:serve", "Serve the web UI for status and approvals."),
-    ("Automate", "fleet", "commands.fleet:app", "Upgrade many clusters in waves."),
     ("Automate", "gitops", "commands.gitops:app", "Upgrade by pull request."),
     ("Administer", "etcd", "commands.etcd:app", "Save or restore an etcd snapshot."),
     ("Administer", "config", "commands.config:app", "Check pawl.yaml, or set up shell completion."),

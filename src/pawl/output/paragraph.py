@@ -11,7 +11,7 @@ from rich.segment import Segment
 
 from pawl.output.suggested import with_user_options
 
-_COMMAND = re.compile(r"`[^`]*`|(?<=: )pawl (?:approve|check|fleet|plan|rollback|runs?) .*")
+_COMMAND = re.compile(r"`[^`]*`|(?<=: )pawl (?:approve|check|plan|rollback|runs?) .*")
 _NO_BREAK = "\N{NO-BREAK SPACE}"
 
 

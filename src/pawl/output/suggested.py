@@ -22,9 +22,6 @@ COMMANDS_BY_OPTION = {
         "status", "upgrade", "verify", "verify checks", "verify pack", "verify probe start",
         "verify probe status", "verify probe stop", "verify watch-upgrade",
     ),
-    "--fleet": (
-        "fleet approve", "fleet plan", "fleet run", "fleet status", "fleet work", "run",
-    ),
     "--no-probe": ("gitops apply", "maintain", "rollback", "run", "upgrade"),
 }  # fmt: skip
 """The command-line options that are copied from the user's command to the commands that pawl
@@ -32,7 +29,7 @@ suggests, each with the commands that accept it."""
 _NAMES = sorted(
     {name for names in COMMANDS_BY_OPTION.values() for name in names}, key=len, reverse=True
 )
-_COMMAND = re.compile(rf"\bpawl (?>({'|'.join(_NAMES)})(?![-\w]))(?! --config| --fleet)")
+_COMMAND = re.compile(rf"\bpawl (?>({'|'.join(_NAMES)})(?![-\w]))(?! --config)")
 """The group is atomic, so that a subcommand with options is not matched as its parent command."""
 _CURRENT_OPTIONS: ContextVar[dict[str, str]] = ContextVar("given")
 

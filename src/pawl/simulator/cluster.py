@@ -71,7 +71,7 @@ class SimLock:
     def read(self) -> LockRecord:
         return self.last
 
-    def is_held_in_fleet(self) -> bool:
+    def is_held_in_database(self) -> bool:
         return False
 
 

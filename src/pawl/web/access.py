@@ -13,7 +13,6 @@ from collections.abc import Collection, Mapping
 import msgspec
 from starlette.datastructures import Headers
 
-from pawl.core.model.settings.fleet import Wave
 from pawl.core.model.settings.web_ui import APPROVE, OPERATE, VIEW, WebUiConfig
 from pawl.core.model.text import single_line
 
@@ -32,7 +31,6 @@ class WebUser(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str = ""
     roles: frozenset[str] = frozenset({VIEW})
-    groups: frozenset[str] = frozenset()
 
     def has_role(self, role: str) -> bool:
         return role in self.roles
@@ -70,7 +68,7 @@ def authenticate(client: str, headers: Headers, web_ui: WebUiConfig) -> WebUser:
     groups = frozenset(g.strip() for g in group_names) - {""}
     roles = {role for role in (APPROVE, OPERATE) if groups & set(getattr(web_ui, role))}
     if roles or not web_ui.view or groups & set(web_ui.view):
-        return WebUser(name=name, roles=frozenset({VIEW, *roles}), groups=groups)
+        return WebUser(name=name, roles=frozenset({VIEW, *roles}))
     raise Forbidden(f"{name} is not in any group that has read access.")
 
 
@@ -88,14 +86,11 @@ class Permissions(msgspec.Struct, frozen=True, kw_only=True):
     approval_blocker: str | None = "You are not signed in."
 
 
-def permissions_for(
-    user: WebUser, wave: Wave | None, authors: Collection[str] | None
-) -> Permissions:
+def permissions_for(user: WebUser, authors: Collection[str] | None) -> Permissions:
     """Return a user's permissions on a cluster.
 
     Args:
         user: The user.
-        wave: The cluster's wave, which can restrict approval to certain groups.
         authors: The authors of the plan, who cannot approve it. None allows self-approval.
     """
     approval_blocker = None
@@ -106,8 +101,6 @@ def permissions_for(
             if user.name
             else "Sign in to approve this plan."
         )
-    elif wave is not None and wave.approve and not user.groups & set(wave.approve):
-        approval_blocker = f"Plans in {wave.name} must be approved by {', '.join(wave.approve)}."
     elif author_names is not None and (not author_names or SHARED_ACCOUNT in author_names):
         approval_blocker = (
             "The author of this plan is unknown, and authors cannot approve their own plans. "

@@ -9,10 +9,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pawl.app import operator_commands
-from pawl.app.fleet.launch import Launcher
+from pawl.app.launch import Launcher
 from pawl.core.model.errors import PawlError
 from pawl.core.model.plan import Plan
-from pawl.fleet.scheduler import StartDecision, Wait
 from pawl.web.access import Forbidden, Permissions
 from pawl.web.dashboard_cluster import DashboardCluster
 
@@ -26,12 +25,8 @@ def perform_action(
     by: str,
     permissions: Permissions,
     launcher: Launcher,
-    decision: StartDecision | None = None,
 ) -> None:
     """Perform an operator action from a web form on a cluster.
-
-    A run that the scheduler is delaying can only be started with "run-now", which requires a
-    reason.
 
     Args:
         action: The name of the action, one of `ACTIONS`.
@@ -40,7 +35,6 @@ def perform_action(
         by: The name of the user.
         permissions: The user's permissions on the cluster.
         launcher: Starts the run if necessary.
-        decision: The scheduler's decision for the cluster.
 
     Raises:
         Forbidden: The user lacks permission for the action.
@@ -61,23 +55,14 @@ def perform_action(
             raise PawlError(
                 f"The cluster's {field} has changed since this page was loaded. Reload the page."
             )
-    if (
-        action == "approve"
-        and (blocker := cluster.acceptable_blocker())
-        and form.get("name") == blocker.run
-    ):
-        operator_commands.accept(session, blocker, by=by, why=why)
-        return
     run, plan = current.run, session.journal.plan(digest)
     if action in ("accept", "pause", "resume", "abort") and not run:
         raise PawlError("This plan has not been started.")
     match action:
         case "approve":
             operator_commands.approve(session, plan, form.get("name", "plan"), by=by, why=why)
-            if form.get("run") and permissions.operate and not isinstance(decision, Wait):
+            if form.get("run") and permissions.operate:
                 _launch(cluster, plan, launcher)
-        case "run" if isinstance(decision, Wait) and not run:
-            raise PawlError(f'To start earlier, use "Run now" and give a reason. {decision.why}')
         case "run":
             _launch(cluster, plan, launcher)
         case "run-now":
@@ -98,8 +83,8 @@ def perform_action(
 
 
 def _launch(cluster: DashboardCluster, plan: Plan, launcher: Launcher) -> None:
-    """Start a process for the upgrade run, unless a running process or the fleet workers will read
-    the operator's action from the journal and carry it out."""
-    if not cluster.alive and not cluster.session.config.store:
+    """Start a process for the upgrade run, unless a running process will read the operator's action
+    from the journal and carry it out."""
+    if not cluster.alive:
         launcher.run(cluster.path, cluster.session.state_dir, cluster.status.run or plan.digest)
         cluster.invalidate_status()

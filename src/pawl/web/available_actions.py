@@ -14,17 +14,9 @@ from pawl.core.model.plural import abbreviate
 from pawl.core.model.run_state import RunState
 from pawl.core.scheduling.forecast import Forecast
 from pawl.core.scheduling.windows import DAY, FOREVER, format_time_short
-from pawl.fleet.scheduler import StartDecision, Wait
 
 IMMEDIATE_SECONDS = 60.0
 """A run that starts within this many seconds is described as starting immediately."""
-
-
-def scheduler_delay_reason(decision: StartDecision | None, status: ClusterStatus) -> str | None:
-    """Return the reason why the scheduler is delaying a cluster that has not started, or None. A
-    missing approval does not count as a delay."""
-    is_delayed = isinstance(decision, Wait) and not status.run and not decision.needs_operator
-    return decision.why if is_delayed and decision else None
 
 
 class ActionContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,10 +28,6 @@ class ActionContext(msgspec.Struct, frozen=True, kw_only=True):
         forecast: The predicted start and end of the run, or None if unknown.
         alive: Whether a process is executing the run.
         launched: Whether a process is waiting to start the run.
-        decision: The scheduler's decision for the cluster.
-        starts_runs: Whether this server or a fleet worker starts the runs that the scheduler
-            allows.
-        has_workers: Whether the fleet has workers, which resume started runs automatically.
     """
 
     plan: Plan
@@ -50,9 +38,6 @@ class ActionContext(msgspec.Struct, frozen=True, kw_only=True):
     forecast: Forecast | None = None
     alive: bool = False
     launched: bool = False
-    decision: StartDecision | None = None
-    starts_runs: bool = False
-    has_workers: bool = False
 
     @property
     def timing(self) -> str | None:
@@ -61,7 +46,7 @@ class ActionContext(msgspec.Struct, frozen=True, kw_only=True):
         Example: "starts immediately, done by about 22:00 CET; it must stop by 23:00 CET".
         """
         forecast = self.forecast
-        if forecast is None or scheduler_delay_reason(self.decision, self.status):
+        if forecast is None:
             return None
         begins, ends, closes, resumes = (
             format_time_short(moment, self.now, self.zone) if moment and moment < FOREVER else ""
@@ -134,11 +119,6 @@ def describe_approval(context: ActionContext) -> str:
     """Describe whether and when the run will start after the plan is approved."""
     if context.alive or context.launched:
         return f"A pawl process is waiting for this approval. {describe_start(context)}"
-    if why := scheduler_delay_reason(context.decision, context.status):
-        begins = "it starts automatically" if context.starts_runs else "`pawl fleet run` starts it"
-        return f"The run must wait. After that, {begins}. {why}"
-    if context.decision is not None and context.starts_runs:
-        return f"The upgrade starts automatically. {describe_start(context)}"
     return "Approving does not start the run. You must start it afterward."
 
 
@@ -163,8 +143,7 @@ def _pause_button(context: ActionContext) -> ActionButton:
 def _start_buttons(context: ActionContext) -> list[ActionButton]:
     """Return the actions that start or resume a run that no process is executing."""
     buttons = []
-    outcomes = ("failed", "interrupted") if context.has_workers else ("failed",)
-    stopped = bool(context.view.paused) or context.view.outcome in outcomes
+    stopped = bool(context.view.paused) or context.view.outcome == "failed"
     if context.launched and not context.view.run:
         pass  # A process is already waiting for the maintenance window or an approval.
     elif stopped:
@@ -178,11 +157,9 @@ def _start_buttons(context: ActionContext) -> list[ActionButton]:
                 f"of {len(context.plan.steps)} steps, and retries failed steps.",
             )
         )
-    elif context.has_workers or (context.view.run and context.status.kind == "waiting"):
-        pass  # A worker, a waiting process or a cron job starts or resumes the run.
-    elif "plan" not in context.status.pending_approvals and not (
-        isinstance(context.decision, Wait) and not context.view.run
-    ):
+    elif context.view.run and context.status.kind == "waiting":
+        pass  # A waiting process or a cron job resumes the run.
+    elif "plan" not in context.status.pending_approvals:
         buttons.append(
             ActionButton(
                 action="run",
@@ -190,22 +167,19 @@ def _start_buttons(context: ActionContext) -> list[ActionButton]:
                 description=f"No process is running yet. {describe_start(context)}",
             )
         )
-    waits_for_scheduler = context.status.kind == "waiting" and (
-        context.has_workers or isinstance(context.decision, Wait)
-    )
     outside_window = (
         context.forecast is None or context.forecast.starts_at > context.now + IMMEDIATE_SECONDS
     )
     can_start = context.status.kind in ("waiting", "stopped") and not (
         stopped or context.view.aborted
     )
-    if waits_for_scheduler or (can_start and outside_window):
+    if can_start and outside_window:
         buttons.append(
             ActionButton(
                 action="run-now",
                 label="Run now",
-                description="The run starts immediately and ignores maintenance windows, freezes "
-                "and waves until it ends.",
+                description="The run starts immediately and ignores maintenance windows and "
+                "freezes until it ends.",
                 reason_label="Reason for overriding the schedule",
                 reason_required=True,
             )

@@ -7,15 +7,14 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from pawl.app.fleet.tracked_cluster import TrackedCluster
 from pawl.app.report import read_report
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import PawlError
 from pawl.core.model.run_state import ENDED, RunState
-from pawl.core.model.settings.fleet import Fleet
 from pawl.core.scheduling.forecast import Forecast, forecast
 from pawl.web.progress import kubernetes_versions
 from pawl.web.run_log import RunLog
+from pawl.web.tracked_cluster import TrackedCluster
 from pawl.web.user_impact import UserImpact
 
 FORECASTABLE_KINDS = ("approval", "running", "waiting", "stopped")
@@ -30,8 +29,8 @@ class DashboardCluster(TrackedCluster):
     """A tracked cluster with the details that its page shows. `version` increases whenever that
     page changes."""
 
-    def __init__(self, path: Path, name: str, fleet: Fleet | None = None) -> None:
-        super().__init__(path, name, fleet)
+    def __init__(self, path: Path, name: str) -> None:
+        super().__init__(path, name)
         self.version = 0
         self.last_viewed_at = 0.0
         """Unix time when a user last requested this cluster's page."""

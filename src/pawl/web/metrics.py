@@ -29,21 +29,14 @@ def _families(dashboard: Dashboard) -> Iterator[Metric]:
     build = GaugeMetricFamily("pawl_build_info", "Version of pawl.", labels=["version"])
     build.add_metric([pawl.__version__], 1)
     yield build
-    if any(dashboard.waves.values()):
-        yield GaugeMetricFamily(
-            "pawl_scheduler_last_run_timestamp_seconds",
-            "Time of the last pass of the fleet scheduler.",
-            dashboard.last_scheduled_at,
-        )
 
     states = GaugeMetricFamily(
         "pawl_cluster_state",
         "Current state of the cluster (always 1).",
-        labels=["cluster", "wave", "state"],
+        labels=["cluster", "state"],
     )
     for c in clusters:
-        wave = dashboard.waves[c.name]
-        states.add_metric([c.name, wave.name if wave else "", c.status.kind], 1)
+        states.add_metric([c.name, c.status.kind], 1)
     yield states
     yield from _run_families(clusters, time.time())
 

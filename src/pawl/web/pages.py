@@ -1,4 +1,4 @@
-"""Render the three pages of the web UI: the fleet overview, a cluster's run, and a plan to approve.
+"""Render the three pages of the web UI: the overview, a cluster's run, and a plan to approve.
 
 Each page consists of fragments with an ID. The browser first receives all fragments and later only
 those that changed, which preserves text that the user is typing. Jinja escapes HTML, and
@@ -18,7 +18,6 @@ import msgspec
 from jinja2 import Environment, FileSystemLoader, StrictUndefined, pass_context
 from jinja2.runtime import Context
 from markupsafe import Markup
-from msgspec.structs import replace
 
 from pawl.core.decision import approvals
 from pawl.core.decision.cluster_status import KINDS, NEEDS_OPERATOR, ClusterStatus, Kind
@@ -41,7 +40,6 @@ from pawl.core.report.tables import MAX_SIMILAR_ROWS, application_table
 from pawl.core.report.verdict import describe_goal, total_downtime
 from pawl.core.scheduling.predict import wall_seconds
 from pawl.core.scheduling.windows import format_time_short
-from pawl.fleet.scheduler import Wait
 from pawl.output.suggested import with_user_options
 from pawl.web import progress
 from pawl.web.access import Permissions
@@ -96,17 +94,15 @@ class Page(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ClusterFilter(msgspec.Struct, frozen=True, kw_only=True):
-    """The filter and pagination settings of the fleet overview.
+    """The filter and pagination settings of the cluster overview.
 
     Attributes:
         only: "attention" to show only clusters that need operator action.
-        wave: The name of the wave to show, or "" for all.
         name: A substring of the cluster name.
         offset: The index of the first cluster to show.
     """
 
     only: str = ""
-    wave: str = ""
     name: str = ""
     offset: int = 0
 
@@ -138,9 +134,9 @@ def render(template: str, /, **values: object) -> str:
     return _TEMPLATES.get_template(template).render(values)
 
 
-def fleet_page(dashboard: Dashboard, filters: ClusterFilter) -> Page:
-    """Render the fleet overview, listing the clusters that need attention first."""
-    rows = dashboard.rows(filters.only, filters.name, filters.wave)
+def overview_page(dashboard: Dashboard, filters: ClusterFilter) -> Page:
+    """Render the cluster overview, listing the clusters that need attention first."""
+    rows = dashboard.rows(filters.only, filters.name)
     counts = Counter(c.status.kind for c in dashboard.clusters.values())
     needs = sum(counts[k] for k in NEEDS_OPERATOR)
     title = f"{counted(needs, 'cluster', 'need')} attention" if needs else "No action needed"
@@ -151,21 +147,18 @@ def fleet_page(dashboard: Dashboard, filters: ClusterFilter) -> Page:
             c.name,
             c.status,
             c.kubernetes_version(),
-            dashboard.status_message(c.name),
-            _completion_estimate(dashboard, c, now),
+            _completion_estimate(c, now),
         )
         for c in visible
     ]
     return Page(
         title=f"{title} - pawl",
-        template="fleet.html",
+        template="overview.html",
         parts={
             "totals": render(
                 "totals.html",
                 title=title,
                 totals=[(k, counts[k]) for k in KINDS if counts[k]],
-                waves=dashboard.progress(),
-                filters=filters,
                 config_error=dashboard.config_error,
             ),
             **{f"row-{n}": lines[n] if n < len(lines) else "" for n in range(PAGE_SIZE)},
@@ -181,18 +174,16 @@ def fleet_page(dashboard: Dashboard, filters: ClusterFilter) -> Page:
 
 
 @lru_cache(maxsize=4096)
-def _row(name: str, status: ClusterStatus, version: str, message: str, estimate: str) -> str:
+def _row(name: str, status: ClusterStatus, version: str, estimate: str) -> str:
     return render(
-        "row.html", name=name, status=status, version=version, message=message, estimate=estimate
+        "row.html", name=name, status=status, version=version, message=status.why, estimate=estimate
     )
 
 
-def action_context(
-    dashboard: Dashboard, tracked: DashboardCluster, *, launched: bool
-) -> ActionContext | None:
+def action_context(tracked: DashboardCluster, *, launched: bool) -> ActionContext | None:
     """Return the state that determines a cluster's available actions, or None if it has no pending
     plan."""
-    now, workers = time.time(), bool(tracked.session.config.store)
+    now = time.time()
     pending = tracked.pending_plan(now)
     if pending is None or tracked.config_error:
         return None
@@ -206,15 +197,10 @@ def action_context(
         forecast=tracked.forecast(now),
         alive=tracked.alive,
         launched=launched,
-        decision=dashboard.decision(tracked.name),
-        starts_runs=dashboard.starts_runs or workers,
-        has_workers=workers,
     )
 
 
-def cluster_page(
-    dashboard: Dashboard, tracked: DashboardCluster, permissions: Permissions, *, launched: bool
-) -> Page:
+def cluster_page(tracked: DashboardCluster, permissions: Permissions, *, launched: bool) -> Page:
     """Render a cluster's page: the progress of each phase and node, the user impact and the
     available actions."""
     view = tracked.full_run_state()
@@ -225,7 +211,7 @@ def cluster_page(
     running = [s for s in steps if view.step(s.id).running]
     upcoming = [s for s in steps if not (view.step(s.id).done or view.step(s.id).running)]
     context, probes = (
-        action_context(dashboard, tracked, launched=launched),
+        action_context(tracked, launched=launched),
         tracked.user_impact.probes,
     )
     update, is_finished = alert_for(tracked.status, view), not tracked.status.steps
@@ -244,8 +230,8 @@ def cluster_page(
         "name": tracked.name,
         "status": tracked.status,
         "resumes": view.resumes,
-        "message": dashboard.status_message(tracked.name),
-        "estimate": _completion_estimate(dashboard, tracked, time.time()),
+        "message": tracked.status.why,
+        "estimate": _completion_estimate(tracked, time.time()),
         "target": describe(planned) if planned else "",
         "version": tracked.kubernetes_version(),
         "phases": progress.phases(planned, state) if planned else (),
@@ -297,24 +283,15 @@ def plan_page(
     launched: bool,
 ) -> Page:
     """Render a plan for approval, with its timing, user impact and points of no return."""
-    context = action_context(dashboard, tracked, launched=launched)
+    context = action_context(tracked, launched=launched)
     if context is not None and context.plan.digest != shown_plan.digest:
         context = None
-    comparison, blocker = (
-        compare(shown_plan, dashboard.comparable_runs(shown_plan)),
-        tracked.acceptable_blocker(),
-    )
-    timing = context.timing if context else None
-    if context and not timing:  # The scheduler is delaying the run.
-        scheduled = replace(
-            context, forecast=dashboard.scheduled_forecast(tracked.name), decision=None
-        ).timing
-        timing = scheduled and f"{scheduled}, if the preceding upgrades finish as predicted"
+    comparison = compare(shown_plan, dashboard.comparable_runs(shown_plan))
     approval_effect = describe_approval(context) if context else ""
     if replaces := shown_plan.digest == tracked.newer_plan:
         approved = tracked.status.plan[:8]
         approval_effect = f"Once approved, this plan replaces the approved plan {approved}."
-    startable = context and not (launched or context.alive or isinstance(context.decision, Wait))
+    startable = context and not (launched or context.alive)
     irreversible = [
         (number, s.action)
         for number, s in enumerate(shown_plan.steps, 1)
@@ -330,16 +307,13 @@ def plan_page(
         "rehearsal_blocker": rehearsal_blocker(shown_plan, evidence, tracked.policy),
         "target": describe_target(shown_plan),
         "seconds": wall_seconds(shown_plan.steps),
-        "timing": timing,
+        "timing": context.timing if context else None,
         "current": replaces or shown_plan.digest == tracked.status.plan,
         "pending_approvals": ("plan",)
         if replaces
         else tracked.status.pending_approvals
         if context
         else (),
-        "blocker": blocker
-        if blocker and blocker.plan == shown_plan.digest and not context
-        else None,
         "concurrency": concurrency(shown_plan),
         "impacts": _impacts(shown_plan),
         "irreversible": irreversible,
@@ -391,14 +365,10 @@ def _merge_findings(findings: Sequence[Finding]) -> list[tuple[str, str]]:
     )
 
 
-def _completion_estimate(dashboard: Dashboard, tracked: DashboardCluster, now: float) -> str:
+def _completion_estimate(tracked: DashboardCluster, now: float) -> str:
     """Return a sentence with the predicted end of a cluster's run, or "" if it is unknown."""
     stopped = tracked.status.kind == "stopped"
-    if (
-        stopped
-        or dashboard.scheduler_blocker(tracked.name)
-        or (timing := tracked.forecast(now)) is None
-    ):
+    if stopped or (timing := tracked.forecast(now)) is None:
         return ""
     condition = "If approved now, done by" if tracked.status.kind == "approval" else "Done by"
     return f"{condition} about {format_time_short(timing.ends_at, now, tracked.zone)}."

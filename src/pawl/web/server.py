@@ -28,10 +28,9 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from pawl.app.fleet.launch import Launcher
+from pawl.app.launch import Launcher
 from pawl.core.model.errors import PawlError
 from pawl.core.model.page import SHARED_TEMPLATES
-from pawl.core.model.settings.fleet import Fleet
 from pawl.web import actions, metrics, pages
 from pawl.web.access import (
     Forbidden,
@@ -45,6 +44,7 @@ from pawl.web.access import (
 from pawl.web.dashboard import Dashboard
 from pawl.web.dashboard_cluster import DashboardCluster
 from pawl.web.pages import ClusterFilter, Page
+from pawl.web.served_clusters import ServedClusters
 
 SECURITY_HEADERS = {
     b"content-security-policy": b"default-src 'none'; script-src 'self'; style-src 'self'; "
@@ -85,7 +85,7 @@ class SecurityMiddleware:
                 message["headers"] = [*message["headers"], *SECURITY_HEADERS.items()]
             await send(message)
 
-        request, page = Request(scope), self._dashboard.fleet.web_ui
+        request, page = Request(scope), self._dashboard.served.web_ui
         client = request.client.host if request.client else ""
         try:
             if scope["path"] == metrics.PATH and may_scrape(client, request.headers, page):
@@ -123,7 +123,7 @@ class PageCache:
         if "name" not in path:
             filters = _parse_filter(query)
             return self._cached(
-                filters, dashboard.version, lambda: pages.fleet_page(dashboard, filters)
+                filters, dashboard.version, lambda: pages.overview_page(dashboard, filters)
             )
         tracked = self.cluster(path["name"])
         digest = path.get("digest", "")
@@ -133,14 +133,14 @@ class PageCache:
 
         def render_page() -> Page:
             if not digest:
-                return pages.cluster_page(dashboard, tracked, allowed, launched=launched)
+                return pages.cluster_page(tracked, allowed, launched=launched)
             try:
                 plan = tracked.session.journal.plan(digest)
             except KeyError:
                 raise HTTPException(404, f"Plan {digest} was not found.") from None
             return pages.plan_page(dashboard, tracked, plan, allowed, launched=launched)
 
-        version = tracked.version, dashboard.decision(tracked.name), launched
+        version = tracked.version, launched
         return self._cached((tracked.name, digest, allowed), version, render_page)
 
     def cluster(self, name: str) -> DashboardCluster:
@@ -152,9 +152,9 @@ class PageCache:
     def permissions(self, user: WebUser, tracked: DashboardCluster, plan: str = "") -> Permissions:
         """Return a user's current permissions on a cluster and on one of its plans."""
         authors = (
-            tracked.authors(plan) if self._dashboard.fleet.web_ui.require_second_approver else None
+            tracked.authors(plan) if self._dashboard.served.web_ui.require_second_approver else None
         )
-        return permissions_for(user, self._dashboard.waves[tracked.name], authors)
+        return permissions_for(user, authors)
 
     def _cached(self, key: object, version: object, make: Callable[[], Page]) -> Page:
         cached_version, page = self._pages.get(key, (None, None))
@@ -169,15 +169,15 @@ class PageCache:
 def application(
     dashboard: Dashboard,
     launcher: Launcher,
-    read: Callable[[], Fleet] | None = None,
+    read: Callable[[], ServedClusters] | None = None,
     stream_lifetime: float = STREAM_LIFETIME,
 ) -> Starlette:
     """Create the ASGI application of the web UI.
 
     Args:
-        dashboard: The fleet status to display.
+        dashboard: The clusters to display.
         launcher: Starts runs.
-        read: Returns the current contents of fleet.yaml, or None to disable reloading.
+        read: Returns the current configuration, or None to disable reloading.
         stream_lifetime: Seconds after which an event stream is closed.
     """
     cache = PageCache(dashboard, launcher)
@@ -204,12 +204,12 @@ def application(
 
         async def changes() -> AsyncIterator[str]:
             before: dict[str, str] | None = None
-            page = dashboard.fleet.web_ui  # Close the stream if the access settings change.
+            page = dashboard.served.web_ui  # Close the stream if the access settings change.
             deadline = time.monotonic() + stream_lifetime
             yield "event: live\ndata:\n\n"  # Tells stale.js that the stream is connected.
             while (
                 not dashboard.closing
-                and dashboard.fleet.web_ui == page
+                and dashboard.served.web_ui == page
                 and time.monotonic() < deadline
             ):
                 update = dashboard.updated
@@ -252,9 +252,7 @@ def application(
                 raise HTTPException(413, "The form is too long.")
         form = dict(parse_qsl(body.decode("utf-8", "replace")))
         allowed = cache.permissions(user, tracked, form.get("plan", ""))
-        actions.perform_action(
-            action, tracked, form, user.name, allowed, launcher, dashboard.decision(name)
-        )
+        actions.perform_action(action, tracked, form, user.name, allowed, launcher)
         await dashboard.poll()
         return RedirectResponse(f"/cluster/{quote(name)}", 303)
 
@@ -270,9 +268,6 @@ def application(
     async def background_tasks(_: Starlette) -> AsyncIterator[None]:
         async with anyio.create_task_group() as group:
             group.start_soon(dashboard.poll_forever)
-            group.start_soon(
-                dashboard.schedule_forever, launcher if dashboard.starts_runs else None
-            )
             group.start_soon(dashboard.notify_forever, launcher)
             if read is not None:
                 group.start_soon(dashboard.reload_forever, read)
@@ -312,7 +307,6 @@ def _parse_filter(query: Mapping[str, str]) -> ClusterFilter:
     offset = query.get("offset", "0")
     return ClusterFilter(
         only=query.get("only", ""),
-        wave=query.get("wave", ""),
         name=query.get("name", ""),
         offset=int(offset) if offset.isascii() and offset.isdigit() and len(offset) < 7 else 0,
     )

@@ -10,8 +10,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.fleet.notifications import notify_status, run_notifications
-from pawl.app.fleet.tracked_cluster import TrackedCluster
+from pawl.app.notifications import notify_status, run_notifications
 from pawl.app.wiring import open_session
 from pawl.check.adapters.notify import (
     EmailNotifier,
@@ -26,9 +25,10 @@ from pawl.core.model.errors import ConfigError
 from pawl.core.model.events import Resumed
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.settings.notifiers import NotifierConfig
-from support.fleet import Site
+from pawl.web.tracked_cluster import TrackedCluster
 from support.notification_receivers import Mailbox, Posts, https, smtp
 from support.pki import Authority
+from support.sites import Site
 
 pytestmark = pytest.mark.anyio
 TOKEN = "T0P-s3cret"
@@ -210,7 +210,7 @@ async def test_run_notification_is_sent_once_by_the_runner_or_the_web_ui(
     async def notify_from_web_ui() -> None:
         seen = TrackedCluster(site.file, "shop")
         await seen.poll(time.time())
-        await notify_status(seen.session, seen.summary, seen.status, "https://fleet.example")
+        await notify_status(seen.session, seen.summary, seen.status)
         await seen.aclose()
 
     site.planned()
@@ -244,7 +244,7 @@ async def test_run_notification_is_sent_once_by_the_runner_or_the_web_ui(
     assert f"pawl approve {digest[:12]}" not in notifications[0]["text"], (
         "the reason must not repeat the command"
     )
-    assert f"https://fleet.example/cluster/shop/plan/{digest}\n" in notifications[0]["text"]
+    assert f"https://pawl.example/cluster/shop/plan/{digest}\n" in notifications[0]["text"]
     assert f"pawl run --config {site.file} run-shop\n" in notifications[2]["text"]
     assert "https://pawl.example/cluster/shop\n" in notifications[2]["text"]
 

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from pawl.app.dry_run import DryRunResult
 from pawl.app.execution import run_with_prober
-from pawl.app.fleet.launch import active_run_notice
+from pawl.app.launch import active_run_notice
 from pawl.app.progress import Progress, RunResult
 from pawl.app.rollback import RollbackSelection
 from pawl.app.rollback_paths import RollbackProcedure

@@ -1,4 +1,4 @@
-"""A single-cluster `pawl run` needs none of the fleet or web UI dependencies."""
+"""A single-cluster `pawl run` needs none of the PostgreSQL or web UI dependencies."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import yaml
 
 from pawl.app import own_plans
 from pawl.app.wiring import open_session
-from support.fleet import Site
 from support.pki import credentials
+from support.sites import Site
 
 EXTRAS = {"psycopg", "starlette", "jinja2", "uvicorn"}
 RUNS = """
@@ -25,7 +25,7 @@ finally:
 """
 
 
-def test_run_imports_no_fleet_or_web_ui_packages(tmp_path: Path) -> None:
+def test_run_imports_no_postgres_or_web_ui_packages(tmp_path: Path) -> None:
     """The run gets as far as it can without a cluster: the engine's first observation fails."""
     site = Site(tmp_path, "shop").planned().approved()
     credentials(site.at)

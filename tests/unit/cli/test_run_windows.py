@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 import signal
 import subprocess
 import sys
@@ -12,15 +11,12 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.app.fleet.launch import LOG_FILE, Launcher
+from pawl.app.launch import LOG_FILE, Launcher
 from pawl.cli.commands.run import run_in_windows
 from pawl.cli.main import main
 from pawl.cli.screen import RunScreen
-from pawl.core.adapters.store import FileLock
-from pawl.core.model.events import StepFailed
-from pawl.output.suggested import with_user_options
-from support.fleet import Site, fleet_yaml
 from support.pki import credentials
+from support.sites import Site
 
 NEVER = {"window": [{"rule": "FREQ=YEARLY;BYMONTH=1;BYMONTHDAY=1", "duration": 60}]}
 """A window of one minute per year, which is too short for any upgrade."""
@@ -112,28 +108,6 @@ def test_interrupted_wait_prints_how_to_continue(
     process.send_signal(signal.SIGTERM)
     assert "pawl: stopped; to continue, run the same command again\n" in process.stderr.read()
     assert process.wait() == 130
-
-
-def test_resumed_fleet_run_obeys_fleet_freezes(tmp_path: Path) -> None:
-    """Regression test: the suggested command omitted fleet.yaml, so the run resumed in a freeze."""
-    site = Site(tmp_path, "shop").planned().approved().with_started_run(3, alive=False)
-    why, step = "The disk is full.", site.plan.steps[3].id
-    site.journal.append(StepFailed(at=time.time(), run=site.run, step=step, why=why))
-    site.ended("failed", why)
-    credentials(site.at)
-    fleet = fleet_yaml(tmp_path, ["shop"])
-    frozen = "freeze: [{from: 2020-01-01, until: 9999-12-31, reason: Christmas trade}]"
-    fleet.write_text(f"{fleet.read_text()}{frozen}\n")
-    command = with_user_options(
-        f"pawl run {site.run}", {"--config": str(site.file), "--fleet": str(fleet)}
-    )
-    process = subprocess.run(
-        [sys.executable, "-m", *shlex.split(command)], capture_output=True, text=True, check=False
-    )
-    assert "waiting: Frozen until Fri 9999-12-31" in process.stderr
-    assert "earlier-boot" not in FileLock(site.state / "lock").read().holder, (
-        "the waiting process must hold the lock"
-    )
 
 
 LOST = """

@@ -102,11 +102,11 @@ def test_suggested_command_runs_unchanged(place: Workspace) -> None:
 
 def test_suggested_commands_include_other_required_options(place: Workspace) -> None:
     _record_run(place, "failed")
-    options = {"--config": "a.yaml", "--fleet": "fleet.yaml", "--no-probe": ""}
+    options = {"--config": "a.yaml", "--no-probe": ""}
     text = "pawl run run-1 or `pawl run`; pawl lint"
     assert suggested.with_user_options(text, options) == (
-        "pawl run --config a.yaml --fleet fleet.yaml --no-probe run-1 or `pawl run --config "
-        "a.yaml --fleet fleet.yaml --no-probe`; pawl lint"
+        "pawl run --config a.yaml --no-probe run-1 or `pawl run --config "
+        "a.yaml --no-probe`; pawl lint"
     )
 
 

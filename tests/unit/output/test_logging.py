@@ -147,7 +147,7 @@ async def test_subprocesses_are_logged_with_status_and_duration(tmp_path: Path) 
     ("arguments", "remaining", "verbosity"),
     [
         ("-v run", "run", 1),
-        ("fleet run -vv -o json", "fleet run -o json", 2),
+        ("check scan -vv -o json", "check scan -o json", 2),
         ("lint --verbose -v a.yaml", "lint a.yaml", 2),
         ("watch-upgrade -v -- ansible-playbook -vv", "watch-upgrade -- ansible-playbook -vv", 1),
         ("watch-upgrade curl -v", "watch-upgrade curl -v", 0),

@@ -17,9 +17,9 @@ from pawl.cli.identity import ci_actor, current_operator
 from pawl.cli.main import main
 from pawl.core.model.errors import Refused
 from pawl.infra.git import Git
-from support.fleet import Site
 from support.paths import ROOT
 from support.pki import credentials
+from support.sites import Site
 
 DEPLOY = ROOT / "deploy"
 LINT = DEPLOY.parent / ".github/actions/lint/action.yml"

@@ -15,7 +15,6 @@ from pawl.check.scan.rules import RULES
 from pawl.core.adapters.config import structure
 from pawl.core.adapters.yaml_file import read
 from pawl.core.model.settings.config import Config
-from pawl.core.model.settings.fleet import Fleet
 from pawl.core.model.waivers import decode as decode_waivers
 from pawl.core.verify.analysis.pack import Pack
 from support.paths import ROOT
@@ -46,8 +45,6 @@ def example_problems(text: str, directory: Path) -> list[str]:
         struct: type[msgspec.Struct] = Config
         if "pack" in data:
             struct = Pack
-        elif data.keys() & {"clusters", "waves"}:
-            struct = Fleet
         return [p for p in structure.problems_of(data, struct) if ": is missing;" not in p]
     return []
 
@@ -63,7 +60,7 @@ def test_yaml_example_is_valid(name: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     "text",
-    ["polcy: {}", "policy: {gates: {}}", "policy: {soak: {node: soon}}", "waves: [{cap: 1}]"],
+    ["polcy: {}", "policy: {gates: {}}", "policy: {soak: {node: soon}}"],
 )
 def test_unknown_setting_or_invalid_value_is_reported(text: str, tmp_path: Path) -> None:
     assert len(example_problems(text, tmp_path)) == 1

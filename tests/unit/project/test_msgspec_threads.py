@@ -1,4 +1,4 @@
-"""pawl decodes host responses, its cache and fleet journals in several threads at once."""
+"""pawl decodes host responses, its cache and journals in several threads at once."""
 
 from __future__ import annotations
 

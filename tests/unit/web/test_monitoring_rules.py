@@ -21,8 +21,8 @@ from pawl.core.scheduling.predict import worked_seconds
 from pawl.core.verify.prober.process import ProberProcess
 from pawl.web.metrics import PATH
 from pawl.web.user_impact import UserImpact
-from support.fleet import RecordingLauncher, Site, client_with_decisions
 from support.paths import ROOT
+from support.sites import RecordingLauncher, Site, signed_in_client
 
 SHIPPED = ROOT / "deploy" / "monitoring"
 RULES = SHIPPED / "pawl.rules.yml"
@@ -51,9 +51,7 @@ def test_every_metric_in_rules_and_dashboard_is_exported(tmp_path: Path) -> None
     lines = []
 
     async def scenario() -> None:
-        async with client_with_decisions(
-            tmp_path, RecordingLauncher(), ("works", "failed", "done")
-        ) as client:
+        async with signed_in_client(tmp_path, RecordingLauncher()) as client:
             response = await client.get(PATH)
             assert response.headers["content-type"].startswith("text/plain; version=0.0.4")
             lines.extend(response.text.splitlines())
@@ -61,7 +59,7 @@ def test_every_metric_in_rules_and_dashboard_is_exported(tmp_path: Path) -> None
     anyio.run(scenario)
     samples = [SAMPLE.fullmatch(line) for line in lines if not line.startswith("#")]
     assert all(samples), lines
-    assert 'pawl_cluster_state{cluster="failed",state="failed",wave="failed"} 1.0' in lines
+    assert 'pawl_cluster_state{cluster="failed",state="failed"} 1.0' in lines
     assert f'pawl_run_steps{{cluster="works"}} {len(running.plan.steps)}.0' in lines
     assert 'pawl_run_requests_failed_total{cluster="works",probe="api new"} 0.0' in lines
     known = {line.split()[2] for line in lines if line.startswith("# TYPE")}
@@ -71,7 +69,7 @@ def test_every_metric_in_rules_and_dashboard_is_exported(tmp_path: Path) -> None
 
 def test_operator_objects_match_the_service_and_the_rule_file() -> None:
     monitor, rule = yaml.safe_load_all((SHIPPED / "prometheus-operator.yaml").read_text())
-    service, _ = yaml.safe_load_all((ROOT / "deploy/fleet/web-ui.yaml").read_text())
+    service, _ = yaml.safe_load_all((ROOT / "deploy/web-ui/web-ui.yaml").read_text())
     assert rule["spec"] == yaml.safe_load(RULES.read_text())
     assert monitor["metadata"]["namespace"] == service["metadata"]["namespace"]
     assert monitor["spec"]["selector"]["matchLabels"] == service["metadata"]["labels"]
@@ -95,7 +93,7 @@ def test_failures_from_before_a_web_ui_restart_are_not_counted(tmp_path: Path) -
 CASES = {
     "PawlRunStopped": (
         {
-            'pawl_cluster_state{cluster="a",wave="",state="failed"}': "1x60",
+            'pawl_cluster_state{cluster="a",state="failed"}': "1x60",
             'pawl_run_steps{cluster="a"}': "33x60",
         },
         "5m",
@@ -124,7 +122,6 @@ CASES = {
         {'pawl_run_requests_failed_total{cluster="a",probe="api"}': "0 0 0 3 3 3"},
         "4m",
     ),
-    "PawlSchedulerStalled": ({"pawl_scheduler_last_run_timestamp_seconds": "0x60"}, "10m"),
     "PawlServerDown": ({"other": "1x60"}, "10m"),
 }
 """Maps each alert to per-minute series that trigger it and the time by which it must fire."""

@@ -1,5 +1,5 @@
 """Build a cluster's event journal, lock and availability prober, which store their data in local
-files or in the fleet's database."""
+files or in a shared database."""
 
 from __future__ import annotations
 
@@ -15,27 +15,27 @@ from pawl.core.ports.lock import LocalLock
 from pawl.core.ports.prober import Prober
 
 if TYPE_CHECKING:
-    from pawl.fleet.store.postgres import Database
+    from pawl.postgres.database import Database
 
 
 def open_journal(config: Config) -> Journal:
-    """Open a cluster's journal, in its local SQLite file or in the fleet's PostgreSQL database."""
+    """Open a cluster's journal, in its local SQLite file or in a shared PostgreSQL database."""
     if not config.store:
         return SqliteJournal(Path(config.state) / "journal.db")
     database = shared_database(config.store)
-    from pawl.fleet.store.postgres_journal import PostgresJournal
+    from pawl.postgres.journal import PostgresJournal
 
     return PostgresJournal(database, config.cluster)
 
 
 def create_lock(config: Config, journal: Journal) -> LocalLock:
-    """Return the lock that allows one pawl process per cluster, locally or across the fleet."""
+    """Return the lock that allows one pawl process per cluster, locally or across runners."""
     file = Path(config.state) / "lock"
     if not config.store:
         return FileLock(file)
-    from pawl.fleet.store.fleet_lock import FleetLock
+    from pawl.postgres.lock import PostgresLock
 
-    return FleetLock(file, shared_database(config.store), config.cluster, journal)
+    return PostgresLock(file, shared_database(config.store), config.cluster, journal)
 
 
 def create_prober(config: Config) -> Prober:
@@ -46,17 +46,17 @@ def create_prober(config: Config) -> Prober:
     if not config.store:
         return ProberProcess(config, records_dir, holder_identity())
     database = shared_database(config.store)
-    from pawl.fleet.store.fleet_prober import FleetProber
+    from pawl.postgres.prober import PostgresProber
 
-    return FleetProber(config, records_dir, database, config.cluster, holder_identity())
+    return PostgresProber(config, records_dir, database, config.cluster, holder_identity())
 
 
 def shared_database(store: str) -> Database:
-    """Return this process's connection to the fleet's database."""
+    """Return this process's connection to a shared database."""
     try:
-        from pawl.fleet.store import postgres
+        from pawl.postgres import database
     except ImportError as error:
         raise ConfigError(
-            "store", [f"requires {error.name}. Reinstall pawl with the extra: '.[fleet]'"]
+            "store", [f"requires {error.name}. Reinstall pawl with the extra: '.[postgres]'"]
         ) from error
-    return postgres.shared_database(store)
+    return database.shared_database(store)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from pawl.core.model.settings.config import Config
 
 if TYPE_CHECKING:
-    from pawl.core.adapters.config.schedule_files import ScheduleFiles
+    from pawl.core.adapters.config.schedule_file import ScheduleFile
     from pawl.core.ports.artifacts import Artifacts
     from pawl.core.ports.clock import Clock
     from pawl.core.ports.journal import Journal, OwnPlans
@@ -26,7 +26,7 @@ class LocalSession:
     """
 
     def __init__(
-        self, config: Config, path: Path, stack: AsyncExitStack, files: ScheduleFiles | None = None
+        self, config: Config, path: Path, stack: AsyncExitStack, files: ScheduleFile | None = None
     ) -> None:
         self.config = config
         self.path = path

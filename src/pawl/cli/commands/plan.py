@@ -155,8 +155,8 @@ async def plan_live(
     given: Path | None, goal: Goal, without: Sequence[str] = (), by: str = ""
 ) -> Plan:
     """Create a plan for the live cluster and save it in the journal."""
-    from pawl.app.fleet.launch import active_run_notice
     from pawl.app.kubectl import installed_kubectl
+    from pawl.app.launch import active_run_notice
     from pawl.app.operator_commands import record_plan_author
     from pawl.app.plan import plan
     from pawl.app.wiring import open_session

@@ -17,7 +17,7 @@ import msgspec
 from cyclopts import App
 
 from pawl.app import operator_commands, wiring
-from pawl.app.fleet.launch import has_live_runner
+from pawl.app.launch import has_live_runner
 from pawl.app.selection import (
     load_plan,
     require_same_cluster,
@@ -57,8 +57,8 @@ async def approve(
     """Approve a plan, or a point of no return in it, by the plan's digest.
 
     If you pass the ID of a completed run instead of a digest, you accept that run's problems, such
-    as a failed post-run check or a missed availability target. In a fleet, such problems block the
-    next wave until they are accepted. If you pass the ID of a run that the application health check
+    as a failed post-run check or a missed availability target. `pawl upgrade` reports them
+    until they are accepted. If you pass the ID of a run that the application health check
     has paused, you accept the regressions that it reported.
 
     If the plan was rehearsed, pawl prints the result of the rehearsal first.
@@ -145,7 +145,6 @@ async def run(
     prepare: Annotated[bool, SWITCH] = False,
     probe: bool = True,
     now: str = "",
-    fleet: Path | None = None,
     output: Annotated[ProgressFormat, OUTPUT] = "table",
     config: ConfigFile = None,
 ) -> int:
@@ -193,16 +192,13 @@ async def run(
     now
         Ignore maintenance windows and change freezes until the run finishes. The value is the
         reason, which is recorded in the journal.
-    fleet
-        A fleet.yaml whose windows and freezes also apply to this run, and whose `web_ui.url` is
-        used for links in notifications.
     """
     from pawl.cli.prompting_screen import PromptingScreen
     from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
 
     if prepare and (dry_run or now):
         raise Refused(["--prepare cannot be combined with --dry-run or --now."])
-    async with wiring.open_session(config, fleet=fleet) as session:
+    async with wiring.open_session(config) as session:
         if prepare:
             from pawl.app.prepare import prepare as stage
 
@@ -226,7 +222,7 @@ async def run(
     screen, reference = PromptingScreen(output, plan, config), plan_or_run or plan.digest
     try:
         return await screen.prompt_during(
-            lambda: run_in_windows(reference, config, screen, wait=wait, probe=probe, fleet=fleet)
+            lambda: run_in_windows(reference, config, screen, wait=wait, probe=probe)
         )
     except Locked as other:
         if not is_resumed:
@@ -242,7 +238,6 @@ async def run_in_windows(
     *,
     wait: bool,
     probe: bool,
-    fleet: Path | None = None,
     poll_seconds: float = WINDOW_POLL_SECONDS,
 ) -> int:
     """Run a plan or continue a run, and return the exit code.
@@ -251,14 +246,13 @@ async def run_in_windows(
     pawl.yaml is reloaded so that a new change freeze takes effect.
     """
     from pawl.app import run as run_service
-    from pawl.app.fleet.notifications import run_notifications
-    from pawl.app.report import record_user_impact
+    from pawl.app.notifications import run_notifications
     from pawl.cli.screen import exit_code, stop_on_signals
 
     run_id = ""
     while True:
         async with _open_session_with_retry(
-            config, fleet, screen, poll_seconds if wait else None
+            config, screen, poll_seconds if wait else None
         ) as session:
             reference = run_reference(session.journal, run_id, reference)
             plan, _ = select_run(session.journal, reference, session.clock.now())
@@ -271,8 +265,6 @@ async def run_in_windows(
                     wait=wait,
                     probe=probe,
                 )
-            if result.done and fleet and not session.config.store:
-                await record_user_impact(session, result.run)  # the fleet polls this result often
             if result.until is None or not wait:
                 return exit_code(result)
             run_id, remaining = result.run, result.until - session.clock.now()
@@ -281,7 +273,7 @@ async def run_in_windows(
 
 @asynccontextmanager
 async def _open_session_with_retry(
-    config: Path | None, fleet: Path | None, screen: RunScreen, retry_seconds: float | None
+    config: Path | None, screen: RunScreen, retry_seconds: float | None
 ) -> AsyncIterator[complete.Session]:
     """Open a session, retrying every `retry_seconds` seconds while pawl.yaml or the journal is
     unreadable.
@@ -292,7 +284,7 @@ async def _open_session_with_retry(
     while True:
         async with AsyncExitStack() as stack:
             try:
-                session = await stack.enter_async_context(wiring.open_session(config, fleet=fleet))
+                session = await stack.enter_async_context(wiring.open_session(config))
                 session.journal.runs()
             except (ConfigError, JournalLost) as error:
                 if retry_seconds is None:

@@ -1,4 +1,4 @@
-"""Summarizes a cluster's upgrade status as a category and a message, for fleet overviews.
+"""Summarizes a cluster's upgrade status as a category and a message, for the web UI.
 
 The status comes from the journal alone, so it sends no requests to the cluster. The message is the
 one that `decide` last returned, or would return now.
@@ -92,16 +92,8 @@ def status_after_run(view: RunState) -> ClusterStatus:
 
 
 def accept_command(run: str) -> str:
-    """Return the command with which an operator accepts the problems of a completed run, so that
-    they no longer block other clusters."""
+    """Return the command with which an operator accepts the problems of a run."""
     return f"pawl approve {run} --reason REASON"
-
-
-def status_awaiting_acceptance(plan: str, run: str, why: str) -> ClusterStatus:
-    """Return the fleet status of a cluster whose upgrade has completed, but with a problem (`why`)
-    that blocks the upgrade of other clusters until an operator accepts it."""
-    why = f"The upgrade is complete, but blocks other clusters: {why}"
-    return ClusterStatus(kind="approval", why=why, plan=plan, run=run, pending_approvals=(run,))
 
 
 def orphaned_run_message(view: RunState, *, alive: bool) -> str | None:

@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from pawl.core.decision.cluster_status import COMPLETED, ClusterStatus, accept_command
+from pawl.core.decision.cluster_status import COMPLETED, ClusterStatus
 from pawl.core.model.notification import Notification
 from pawl.core.model.run_state import RunState, resume_command
 from pawl.core.model.settings.notifiers import NotifierConfig
@@ -51,9 +51,6 @@ def alert_for(status: ClusterStatus, view: RunState) -> RunAlert | None:
     plan, run = status.plan[:12], status.run
     if status.kind == "approval":
         name = status.pending_approvals[0]
-        if name == run:
-            what = "is upgraded, but blocks other clusters"
-            return RunAlert(key=f"{run} holds", status=what, command=accept_command(run))
         command = f"pawl approve {plan}" + (f" {name}" if name != "plan" else "")
         return RunAlert(
             key=f"{plan} {name}", status=f"waits for the approval {name}", command=command

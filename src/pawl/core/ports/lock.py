@@ -50,7 +50,7 @@ class LocalLock(Protocol):
         the lock."""
         ...
 
-    def is_held_in_fleet(self) -> bool:
+    def is_held_in_database(self) -> bool:
         """Return whether a pawl process on any machine holds this cluster's lock. Always False
         unless the machines share a journal database."""
         ...

@@ -15,7 +15,7 @@ import msgspec
 
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plan import Plan, Step
-from pawl.core.model.run_state import WAITING, RunState
+from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.schedule import Schedule
 from pawl.core.scheduling.predict import wall_seconds
 from pawl.core.scheduling.windows import (
@@ -75,18 +75,6 @@ def step_delay(
     return delay_for(schedule, seconds, now, what=step.id, verb="continues")
 
 
-def should_resume(plan: Plan, view: RunState, now: float, schedule: Schedule) -> bool:
-    """Return whether an unfinished run that no pawl process is executing should be resumed now.
-
-    A run resumes unless it needs an operator or must wait for a window. Runs that are aborted or
-    have a half-done step ignore windows.
-    """
-    if view.outcome not in ("", WAITING):
-        return False
-    half_done = bool(view.running) and not view.outcome
-    return half_done or bool(view.aborted) or run_delay(plan, view, now, schedule) is None
-
-
 def has_started(plan: Plan, view: RunState) -> bool:
     """Return whether the run has started any step."""
     return any(view.step(s.id).attempts for s in plan.steps)
@@ -133,11 +121,10 @@ def delay_for(
 
 
 def _too_long(when: str, schedule: Schedule, seconds: float, what: str) -> str:
-    window = "policy.window, or the fleet's" if schedule.outer else "policy.window"
     return (
         f"No window {when} is long enough: {what} is predicted to take "
-        f"{format_duration(seconds)}. Extend {window}, plan a smaller upgrade (--only, --pool), "
-        f"{_OVERRIDE_HINT}"
+        f"{format_duration(seconds)}. Extend policy.window, plan a smaller upgrade "
+        f"(--only, --pool), {_OVERRIDE_HINT}"
     )
 
 

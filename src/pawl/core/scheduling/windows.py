@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from bisect import bisect_left, bisect_right
 from calendar import isleap, weekday
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from datetime import UTC, date, datetime, timedelta, tzinfo
 from functools import lru_cache
 from zoneinfo import ZoneInfo
@@ -57,36 +57,15 @@ def _openings_for_year(schedule: Schedule, year: float) -> tuple[Opening, ...]:
     """Return the time intervals in and around a given year in which the maintenance windows and
     change freezes allow changes.
 
-    The result is cached, because a campaign queries it for every cluster, months in advance.
+    The result is cached, because a run queries it in every tick.
     """
     found = [Opening(year * YEAR - MONTH, FOREVER)]
-    for windows in filter(None, (schedule.windows, schedule.outer)):
-        found = intersect(found, _union(windows, year))
+    if schedule.windows:
+        since, until = year * YEAR, (year + 1) * YEAR + LOOKAHEAD
+        found = list(_merge(o for w in schedule.windows for o in _occurrences(w, since, until)))
     for freeze in schedule.freezes:
         found = list(_without(found, *bounds(freeze, schedule.zone)))
     return tuple(found)
-
-
-@lru_cache(maxsize=4096)
-def _union(windows: tuple[Window, ...], year: float) -> Sequence[Opening]:
-    """Return the time intervals in which at least one of the maintenance windows is open. The
-    result is cached, because many clusters share the same windows."""
-    since, until = year * YEAR, (year + 1) * YEAR + LOOKAHEAD
-    return _merge(o for w in windows for o in _occurrences(w, since, until))
-
-
-def intersect(first: Sequence[Opening], second: Sequence[Opening]) -> list[Opening]:
-    """Return the intersection of two sorted interval lists, in linear time."""
-    found, a, b = list[Opening](), 0, 0
-    while a < len(first) and b < len(second):
-        begin, end = max(first[a].begin, second[b].begin), min(first[a].end, second[b].end)
-        if begin < end:
-            found.append(Opening(begin, end))
-        if first[a].end == end:
-            a += 1
-        else:
-            b += 1
-    return found
 
 
 @lru_cache(maxsize=4096)

@@ -1,4 +1,4 @@
-"""Tests for durations with units in pawl.yaml and fleet.yaml."""
+"""Tests for durations with units in pawl.yaml."""
 
 from __future__ import annotations
 
@@ -7,9 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
 
-from pawl.core.adapters.config.fleet import load_fleet
 from pawl.core.adapters.config.load import parse_config
 from pawl.core.adapters.config.schema import json_schema
 from pawl.core.model.durations import format_duration_setting
@@ -74,14 +72,6 @@ def test_duration_with_unit_is_checked_against_its_limits() -> None:
 def test_window_rule_is_validated_when_its_duration_has_a_unit() -> None:
     (error,) = errors(policy={"window": [{"rule": "sometimes", "duration": "8h"}]})
     assert error.startswith("policy.window[0].rule")
-
-
-def test_fleet_file_accepts_durations(tmp_path: Path) -> None:
-    (tmp_path / "pawl.yaml").touch()
-    wave = {"name": "dev", "clusters": ["*"], "soak": "2d"}
-    file = tmp_path / "fleet.yaml"
-    file.write_text(yaml.safe_dump({"clusters": ["pawl.yaml"], "waves": [wave]}))
-    assert load_fleet(file).waves[0].soak == 172_800
 
 
 def test_json_schema_accepts_durations_with_units() -> None:

@@ -14,10 +14,8 @@ from pawl.core.model.settings.schedule import Freeze, Schedule, Window
 from pawl.core.scheduling.scheduling import delay_for
 from pawl.core.scheduling.windows import (
     FOREVER,
-    Opening,
     bounds,
     freeze_errors,
-    intersect,
     openings,
     window_errors,
 )
@@ -104,19 +102,6 @@ def test_window_is_open_according_to_the_local_wall_clock(
     assert (opening.begin <= moment) == (since < timedelta(hours=lasts))
 
 
-def test_schedules_are_intersected() -> None:
-    one = (Opening(0, 10), Opening(20, 30))
-    assert intersect(one, (Opening(5, 25), Opening(30, 40))) == [Opening(5, 10), Opening(20, 25)]
-    assert intersect(one, (Opening(0, FOREVER),)) == list(one)
-    assert intersect(one, ()) == []
-
-
-def test_intersection_scales_to_many_openings() -> None:
-    """Regression test: comparing every pair of openings took one second per cluster."""
-    many = tuple(Opening(begin, begin + 2) for begin in range(0, 100_000, 4))
-    assert intersect(many, many) == list(many)
-
-
 @pytest.mark.parametrize(
     ("rule", "more", "why"),
     [
@@ -183,15 +168,6 @@ def test_first_date_with_an_offset_follows_local_time() -> None:
     rule, begins = "FREQ=WEEKLY;BYDAY=SA;BYHOUR=22", "2027-01-09T22:00+01:00"
     window = Window(rule=rule, duration=HOUR, zone=BERLIN, start_date=begins)
     assert first(Schedule(windows=(window,)), "2027-07-01") == ("07-03 20:00", "07-03 21:00")
-
-
-def test_nested_schedule_is_open_when_both_are() -> None:
-    nights = Window(rule="FREQ=DAILY;BYHOUR=23", duration=4 * HOUR, zone=BERLIN)
-    for windows in ((nights,), ()):
-        both = Schedule(windows=windows, outer=(SATURDAYS,))
-        begin = "01-16 22:00" if windows else "01-16 21:00"
-        assert first(both, "2027-01-12")[0] == begin
-    assert first(Schedule(outer=(SATURDAYS,), freezes=(TRADE,)), "2026-12-18")[0] == "01-09 21:00"
 
 
 def test_invalid_freeze_is_reported() -> None:

@@ -12,7 +12,7 @@ from pawl.core.scheduling import scheduling
 from pawl.core.scheduling.forecast import Forecast, forecast
 from pawl.core.scheduling.predict import wall_seconds
 from pawl.core.scheduling.windows import FOREVER
-from support.fleet import healthy_cluster_plan
+from support.sites import healthy_cluster_plan
 
 PLAN = healthy_cluster_plan()
 DAY, HOUR = 86_400.0, 3600.0

@@ -19,7 +19,6 @@ from pawl.core.adapters.config import load_config
 from pawl.core.model.errors import PawlError
 from pawl.core.model.probe_records import AnyRecord, MemberSeen, Request, Started, Stopped
 from pawl.core.model.settings.config import Config
-from pawl.core.model.settings.fleet import Fleet
 from pawl.core.verify.prober import process
 from pawl.core.verify.prober.etcd import MemberWatch
 from pawl.core.verify.prober.etcdclient import Gateway
@@ -108,14 +107,10 @@ def test_prober_accepts_every_config_that_pawl_accepts(
     freeze = "policy: {freeze: [{from: 2027-12-20, until: 2028-01-05, reason: holidays}]}\n"
     file.write_text(UNREACHABLE_CONFIG.replace("DIR", "~") + freeze)
     own = load_config(file, offline=True)
-    with_fleets = msgspec.structs.replace(
-        own, policy=Fleet(clusters=()).effective_policy(own.policy)
-    )
     (tmp_path / "kubeconfig").write_text(KUBECONFIG)  # only the prober opens its CA file
-    for config in (own, with_fleets):  # the prober used to fail for every run that a fleet started
-        with pytest.raises(PawlError, match=f"No such file.*{tmp_path}/ca.crt") as ended:
-            process.start(config, tmp_path / "probes")
-        assert "within" not in str(ended.value), "it must exit immediately rather than time out"
+    with pytest.raises(PawlError, match=f"No such file.*{tmp_path}/ca.crt") as ended:
+        process.start(own, tmp_path / "probes")
+    assert "within" not in str(ended.value), "it must exit immediately rather than time out"
 
 
 @pytest.mark.parametrize("members", [set(), {"localhost:9"}])

@@ -1,6 +1,6 @@
 """Loads an invalid pawl.yaml far enough to find the cluster's name and journal.
 
-A fleet campaign can then still read the cluster's status, and the error blocks only that cluster.
+The web UI can then still read the cluster's status, and the error blocks only that cluster.
 """
 
 from __future__ import annotations

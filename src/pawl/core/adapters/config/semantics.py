@@ -68,9 +68,9 @@ def problems_of(data: Mapping[str, Any], base: Path) -> list[str]:
         *_group_problems(as_list(data.get("groups"))),
         *_terraform_problems("gitops", section(data, "gitops")),
         *_duration_problems(section(section(data, "policy"), "durations")),
-        *schedule_problems(section(data, "policy"), "policy."),
+        *_schedule_problems(section(data, "policy")),
         *_notifier_problems(as_list(data.get("notifiers"))),
-        *web_ui_problems(section(data, "web_ui")),
+        *_web_ui_problems(section(data, "web_ui")),
         *_metrics_problems(section(data, "metrics")),
     ]
 
@@ -384,17 +384,16 @@ def _duration_problems(durations: Mapping[str, Any]) -> Iterator[str]:
             yield f"policy.durations.{kind}: unknown step kind; {spelling_hint(kind, KINDS)}"
 
 
-def schedule_problems(data: Mapping[str, Any], location: str) -> Iterator[str]:
-    """Yield the errors in the maintenance windows (`window`) and change freezes (`freeze`) of a
-    configuration section. Each message is prefixed with `location`."""
+def _schedule_problems(data: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the errors in the maintenance windows and change freezes of the `policy` section."""
     for index, each in enumerate(as_list(data.get("window"))):
         with contextlib.suppress(msgspec.ValidationError):
             window = convert(each, Window)
-            yield from (f"{location}window[{index}].{m}" for m in windows.window_errors(window))
+            yield from (f"policy.window[{index}].{m}" for m in windows.window_errors(window))
     for index, each in enumerate(as_list(data.get("freeze"))):
         with contextlib.suppress(msgspec.ValidationError):
             freeze = convert(each, Freeze)
-            yield from (f"{location}freeze[{index}].{m}" for m in windows.freeze_errors(freeze))
+            yield from (f"policy.freeze[{index}].{m}" for m in windows.freeze_errors(freeze))
 
 
 def _metrics_problems(metrics: Mapping[str, Any]) -> Iterator[str]:
@@ -447,7 +446,7 @@ def is_loopback(host: str) -> bool:
         return False
 
 
-def web_ui_problems(web_ui: Mapping[str, Any]) -> Iterator[str]:
+def _web_ui_problems(web_ui: Mapping[str, Any]) -> Iterator[str]:
     """Yield the errors in the web UI settings (the `web_ui` section)."""
     listen, url = web_ui.get("listen"), web_ui.get("url")
     if isinstance(listen, str) and not is_endpoint(listen):

@@ -99,7 +99,7 @@ def _check_section(data: object, struct: type[msgspec.Struct], path: str, found:
 def _keys(struct: type[msgspec.Struct]) -> tuple[dict[str, FieldInfo], dict[str, Any]]:
     """Return a struct's fields by YAML key, and its type hints by attribute name.
 
-    The result is cached, because resolving type hints takes milliseconds and a fleet has one file
+    The result is cached, because resolving type hints takes milliseconds and pawl reads one file
     per cluster.
     """
     fields = {f.encode_name: f for f in msgspec.structs.fields(struct)}

@@ -69,7 +69,7 @@ class FileLock:
         except (msgspec.DecodeError, OSError):
             return LockRecord()
 
-    def is_held_in_fleet(self) -> bool:
+    def is_held_in_database(self) -> bool:
         return False
 
     def __enter__(self) -> LockRecord:

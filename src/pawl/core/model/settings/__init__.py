@@ -1,1 +1,1 @@
-"""Types for pawl.yaml and fleet.yaml, with one module per configuration section."""
+"""Types for pawl.yaml, with one module per configuration section."""

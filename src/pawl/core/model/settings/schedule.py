@@ -49,14 +49,9 @@ class Freeze(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
 
 
 class Schedule(msgspec.Struct, frozen=True, kw_only=True):
-    """Maintenance windows and change freezes. An empty schedule allows changes at any time.
-
-    `outer` holds the fleet's windows. If both the cluster and the fleet define windows, changes are
-    allowed only while both are open.
-    """
+    """Maintenance windows and change freezes. An empty schedule allows changes at any time."""
 
     windows: tuple[Window, ...] = ()
-    outer: tuple[Window, ...] = ()
     freezes: tuple[Freeze, ...] = ()
 
     @property
@@ -65,5 +60,5 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True):
 
         This zone is used to display times and for freezes that do not set their own.
         """
-        windows = (w.zone for w in (*self.windows, *self.outer))
+        windows = (w.zone for w in self.windows)
         return next(filter(None, (*windows, *(f.zone for f in self.freezes))), "UTC")

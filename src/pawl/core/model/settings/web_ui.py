@@ -1,4 +1,4 @@
-"""The `web_ui` section of fleet.yaml and pawl.yaml: the web UI and its access control."""
+"""The `web_ui` section of pawl.yaml: the web UI and its access control."""
 
 from __future__ import annotations
 

@@ -118,7 +118,7 @@ def start(
     )
     (out_dir / LOAD_FILE).unlink(missing_ok=True)
     config_file = out_dir / CONFIG_FILE
-    # The prober needs only timeouts, and a fleet run's policy may not be valid in a pawl.yaml.
+    # The prober needs only the timeouts of the policy.
     _save(config_file, replace(config, policy=PolicyConfig(timeouts=config.policy.timeouts)))
     argv = [
         sys.executable,

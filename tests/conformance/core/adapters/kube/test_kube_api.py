@@ -585,10 +585,10 @@ def test_invalid_kubeconfig_gives_a_clear_error(tmp_path: Path, text: str) -> No
         KubeClient(tmp_path / "k", "https://127.0.0.1:1", 1.0)
 
 
-def test_fleet_manifests_are_accepted_in_a_restricted_namespace(api: Api, tmp_path: Path) -> None:
-    """The manifests in deploy/fleet also pass strict field validation."""
+def test_web_ui_manifests_are_accepted_in_a_restricted_namespace(api: Api, tmp_path: Path) -> None:
+    """The manifests in deploy/web-ui also pass strict field validation."""
     kubectl = binaries("kubectl", OLD, tmp_path) / "kubectl"
-    fleet = ROOT / "deploy/fleet"
+    manifests = ROOT / "deploy/web-ui"
 
     def result(*words: object) -> str:
         argv = [kubectl, f"--kubeconfig={api.kubeconfig}", *words]
@@ -597,10 +597,10 @@ def test_fleet_manifests_are_accepted_in_a_restricted_namespace(api: Api, tmp_pa
 
     result("create", "namespace", "pawl")
     result("label", "namespace", "pawl", "pod-security.kubernetes.io/warn=restricted")
-    output = result("apply", "--dry-run=server", "--validate=strict", "-f", fleet)
+    output = result("apply", "--dry-run=server", "--validate=strict", "-f", manifests)
     assert output.splitlines() == [
         f"{created} created (server dry run)"
-        for created in ("service/web-ui", "deployment.apps/web-ui", "deployment.apps/worker")
+        for created in ("service/web-ui", "deployment.apps/web-ui")
     ]
 
 

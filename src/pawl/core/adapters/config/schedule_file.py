@@ -1,0 +1,42 @@
+"""Reloads maintenance windows and change freezes from pawl.yaml during a run."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from pawl.core.adapters.config.load import load_config
+from pawl.core.model.settings.config import Config
+
+
+class ScheduleFile:
+    """Tracks schedule changes in the pawl.yaml that a run was started with."""
+
+    def __init__(self, config: Config, path: Path) -> None:
+        self._path = path
+        self._schedule = config.policy.schedule
+        self._text: bytes | None = None
+
+    def reload(self, config: Config) -> Config:
+        """Return `config` with the maintenance windows and change freezes reloaded from the
+        file, which is parsed only if it has changed. Other settings are unchanged.
+
+        Raises:
+            ConfigError: The file is invalid.
+        """
+        if (text := _text(self._path)) == self._text:
+            return config
+        found = load_config(self._path, offline=True).policy.schedule
+        known, self._schedule, self._text = self._schedule, found, text
+        if found == known:
+            return config
+        policy = replace(config.policy, window=found.windows, freeze=found.freezes)
+        return replace(config, policy=policy)
+
+
+def _text(file: Path) -> bytes:
+    try:
+        return file.read_bytes()
+    except OSError:
+        return b""  # loading the file reports the error

@@ -1,0 +1,1 @@
+"""The journal, cluster locks and availability measurements that runners share in PostgreSQL."""
