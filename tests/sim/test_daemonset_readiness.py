@@ -5,16 +5,20 @@ DaemonSets that were already broken do not block the run.
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
 from pawl.app.operator_commands import accept_regressions
 from pawl.core.model.events import RunEnded, StepDone, Waiting
 from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.findings import finding
 from pawl.core.model.plan import Plan
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import DaemonSet
 from support.groups import replacing
 from support.sim.clusters import FAST_POLICY, fast_cluster, prepare_node_upgrade
+from support.sim.group_runs import At, complete, target_for
+from support.sim.groups import grouped
 from support.sim.harness import RUN, plan_with_drain_forecast, resume, run_plan, virtual
 
 DEADLINE = 40.0
@@ -133,6 +137,40 @@ async def test_zero_timeout_skips_the_check_and_unreadable_daemonsets_are_report
     assert not [n for n in notes(cluster) if "DaemonSet" in n]
     cluster, plan = with_daemons()
     cluster.world.pods.unread = (Unread(source="DaemonSet", why="forbidden"),)
+    known = finding("W000", "workloads of DaemonSet", "could not be read.", "", warn=True)
+    plan = replace(plan, findings=(known,))
     result = await run_plan(cluster, plan)
     assert result.outcome == "done", result.why
     assert all("DaemonSets could not be determined (DaemonSet)" in n for n in notes(cluster))
+
+
+@virtual
+async def test_no_pod_moves_if_daemonsets_become_unreadable() -> None:
+    cluster, plan = with_daemons()
+    unread = (Unread(source="DaemonSet", why="forbidden"),)
+    hook = At("after", "surge", lambda: setattr(cluster.world.pods, "unread", unread))
+    result = await run_plan(cluster, plan, hook=hook)
+    assert (result.outcome, moved_pods(cluster)) == ("failed", [])
+    assert "the DaemonSet list can no longer be read" in result.why
+
+
+@pytest.mark.parametrize(("surge", "remedy"), [(True, "label"), (True, "accept"), (False, "label")])
+@virtual
+async def test_successor_that_lacks_a_daemonset_pauses_the_run(surge: bool, remedy: str) -> None:
+    cluster = grouped("worker", surge=surge, workloads=False)
+    world, labeled = cluster.world, set(cluster.world.nodes)
+    world.pods.daemons.append(DaemonSet("edge", "ingress", starts=0.0, labeled=labeled))
+    world.settle()
+    plan = plan_with_drain_forecast(cluster, target_for("worker"))
+    hook = At("before", "delete-node", lambda: labeled.discard("worker-1"))
+    for _ in range(2):
+        resume(cluster)
+        result = await run_plan(cluster, plan, hook=hook)
+        assert (result.outcome, len(labeled & world.nodes.keys())) == ("paused", 2 + surge)
+        assert "nodes that lack ingress=true" in result.why
+    if remedy == "label":
+        labeled.update(world.nodes, ("default-new-2", "default-new-3"))
+    else:
+        accept_regressions(cluster.session(), RUN, by="ana", why="it is obsolete")
+    resume(cluster)
+    await complete(cluster, plan)

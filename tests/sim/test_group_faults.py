@@ -7,6 +7,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
+from pawl.app.report import report_on
 from pawl.core.model.errors import Fenced, Refused, StepFailed
 from pawl.core.model.facts.groups import GroupProblem, GroupRole
 from pawl.core.model.plan import Target
@@ -425,7 +426,7 @@ async def test_final_check_reports_a_group_that_has_lost_a_machine(
     ended = await run_plan(cluster, plan, hook=At("after", "restore-group", lose))
     assert ended.outcome == outcome, ended.why
     if outcome == "done":
-        assert "has shrunk from 3 to 2" in str(list(cluster.journal.events(ended.run)))
+        assert "has shrunk from 3 to 2" in report_on(cluster.session(), ended.run).verdict.summary
         return
     assert "has only 2 of 3 machines" in ended.why
     group.size, group.has_capacity = 3, True

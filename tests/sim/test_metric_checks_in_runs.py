@@ -9,6 +9,7 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
+from pawl.app.packs import OutcomeRecorder, record_outcomes
 from pawl.app.rollback_paths import RollbackOptions, find_rollback_options, plan_node_rollback
 from pawl.core.engine.effects import Effect, EffectHook, NoHook
 from pawl.core.engine.run_journal import read_run_state
@@ -32,7 +33,7 @@ from pawl.core.model.settings.policy import (
     PolicyConfig,
     SoakConfig,
 )
-from pawl.core.model.verification import MetricResult
+from pawl.core.model.verification import MetricResult, Outcome
 from pawl.core.report import html, markdown, report
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.evaluation import evaluate_checks
@@ -164,7 +165,7 @@ def test_latency_regression_on_only_the_last_node_is_detected(strategy: str) -> 
 
 
 @virtual
-async def test_inconclusive_final_check_is_reported_and_does_not_block_the_run() -> None:
+async def test_metrics_that_disappear_with_the_last_node_pause_the_final_soak() -> None:
     upgrade = MonitoredUpgrade()
 
     class LoseMetrics(NoHook):
@@ -173,13 +174,8 @@ async def test_inconclusive_final_check_is_reported_and_does_not_block_the_run()
                 upgrade.metrics.empty = True
 
     result = await upgrade.run(hook=LoseMetrics())
-    assert result.outcome == "done", result.why
-    assert upgrade.pauses == []
-    soak_events = [e for e in upgrade.events if getattr(e, "step", "") == soaks(upgrade)[1]]
-    started, done = soak_events[0], soak_events[-1]
-    assert isinstance(done, StepDone)
-    assert "without a regression, but the metric checks are still inconclusive" in done.note
-    assert 2 * 300 <= done.at - started.at < 2 * 300 + 60
+    assert (result.outcome, upgrade.upgraded_node_count) == ("paused", 4)
+    assert "missing data never counts as a pass" in result.why
 
 
 @virtual
@@ -386,3 +382,13 @@ async def test_no_metrics_are_queried_when_checks_are_disabled() -> None:
     result = await run_plan(upgrade.cluster, upgrade.plan, session=session)
     assert result.outcome == "done"
     assert upgrade.metrics.queries == 0
+
+
+@pytest.mark.parametrize("has_passed", [True, False])
+@virtual
+async def test_pack_check_that_can_no_longer_run_pauses_the_run(has_passed: bool) -> None:
+    cluster = SimCluster()
+    session, passed = cluster.session(), Outcome(check="k6", phase="before", verdict="pass", why="")
+    record_outcomes(session, RUN, [passed] * has_passed)
+    OutcomeRecorder(session, RUN).record(replace(passed, phase="during", verdict="error"))
+    assert any(isinstance(e, Paused) for e in cluster.journal.events(RUN)) == has_passed

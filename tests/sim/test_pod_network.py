@@ -7,6 +7,7 @@ import pytest
 from pawl.app.operator_commands import accept_regressions
 from pawl.app.plan import Goal
 from pawl.app.plan import plan as compute_plan
+from pawl.app.report import report_on
 from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.model.events import Aborted
 from pawl.core.model.facts.add_ons import KUBE_PROXY
@@ -180,3 +181,35 @@ async def test_abort_deletes_the_test_pod_of_a_killed_process() -> None:
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="enough.", by="test"))
     assert (await run_plan(cluster, plan)).outcome == "aborted"
     assert cluster.world.network.test_pods == []
+
+
+@NODE_UPGRADES
+@virtual
+async def test_node_that_can_no_longer_be_tested_stays_cordoned(target: Target, node: str) -> None:
+    cluster = small_cluster()
+    cluster.world.network.is_blocked = lambda n: cluster.world.nodes[n].kubelet == "1.36.1"
+    result = await run_plan(cluster, build_plan(cluster, target))
+    assert (result.outcome, cordoned(cluster)) == ("paused", [node])
+    assert "the test can no longer run: no route to port 10250" in result.why
+
+
+@pytest.mark.parametrize(("was_blocked", "outcome"), [(False, "paused"), (True, "done")])
+@virtual
+async def test_add_on_that_prevents_the_test_on_one_node_pauses_the_run(
+    was_blocked: bool, outcome: str
+) -> None:
+    cluster = with_add_ons(small_cluster(), CILIUM)
+    add_on = cluster.world.add_ons[CILIUM.workload]
+    old = add_on.images
+    cluster.world.network.is_blocked = lambda n: (
+        n == "worker-2" and (was_blocked or add_on.images != old)
+    )
+    assert (await run_plan(cluster, build_plan(cluster, ADD_ON_ONLY))).outcome == outcome
+
+
+@virtual
+async def test_node_returns_to_service_if_its_cordon_prevents_the_test_everywhere() -> None:
+    cluster = small_cluster()
+    cluster.world.network.is_blocked = lambda _: cluster.world.nodes["worker-1"].unschedulable
+    assert (await run_plan(cluster, build_plan(cluster, IN_PLACE))).outcome == "done"
+    assert "could not run on worker-1" in report_on(cluster.session(), RUN).verdict.summary

@@ -3,21 +3,23 @@ during and after an upgrade run.
 
 A failed check blocks the run if it fails beforehand, pauses it if it fails during the run, and sets
 the exit code if it fails afterward. A check that cannot be executed is an error and never counts as
-a pass: it blocks the run beforehand, and is logged and reported in the later phases.
+a pass: it blocks the run beforehand, and pauses it if the check has passed before.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+import anyio
 import msgspec
 
 from pawl.app.cluster import Cluster
 from pawl.core.adapters.command_output import save_output
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
-from pawl.core.model.events import PackResults, Paused
+from pawl.core.model.events import PackResults, Paused, of_type
 from pawl.core.model.verification import Outcome, Phase
 from pawl.core.verify.analysis.pack import worst
 
@@ -76,15 +78,22 @@ class OutcomeRecorder:
         self._cluster = cluster
         self._run = run
         self._last: dict[str, str] = {}
+        earlier = of_type(cluster.journal.events(run), PackResults)
+        self._earlier = {o.check: o.verdict for event in earlier for o in event.outcomes}
 
     def record(self, outcome: Outcome) -> None:
         """Record a verification check's result if it differs from the previous one, and pause the
-        upgrade if the check has started to fail."""
+        upgrade if the check has started to fail or can no longer run."""
         if self._last.get(outcome.check) == outcome.verdict:
             return
+        previous = (self._earlier | self._last).get(outcome.check)
         self._last[outcome.check] = outcome.verdict
         record_outcomes(self._cluster, self._run, [outcome])
-        if outcome.verdict == "fail":
+        is_broken = (previous, outcome.verdict) == ("pass", "error")
+        # The end of a run cancels its checks, which can cause an error.
+        if outcome.verdict == "fail" or (
+            is_broken and anyio.current_effective_deadline() > -math.inf
+        ):
             at = self._cluster.clock.now()
             why = f"A verification pack failed: {outcome.why}"
             self._cluster.journal.append(Paused(at=at, run=self._run, why=why, by="packs"))

@@ -49,6 +49,9 @@ class ApplicationMonitor:
         self._recovery_seconds = max(OUTAGE_SECONDS, run.ports.config.policy.recovery_timeout)
         self._applications = Applications(add_on_workloads(run.ports.config))
         self._probes = probes.ProbeHealth(run.ports.prober, run.ports.config.probes)
+        self._node_steps = [
+            s for s in run.plan.steps if s.action.node and not s.action.NON_DISRUPTIVE
+        ]
         self._tracker: Tracker | None = None
         self._is_active = self._is_restored = False
         self._changed = anyio.Event()
@@ -185,7 +188,7 @@ class ApplicationMonitor:
         if not self._is_restored:
             cordoned = self._circumstances().in_progress
             for subject, baseline in tracker.baseline.items():
-                applications.restore(subject, baseline.workloads, cordoned)
+                applications.restore(subject, baseline.workloads, baseline.vacated, cordoned)
         subjects = applications.take_changed() | tracker.unsettled if is_readable else set()
         if subjects or states or not self._is_restored:
             self._is_restored, run = True, self._circumstances()
@@ -229,12 +232,17 @@ class ApplicationMonitor:
         own = {step.action.node for step in run.live.steps.values()}
         own.update(n.name for n in state.nodes if n.cordoned_by and markers.is_cordoned_by_pawl(n))
         cordoned = frozenset(n.name for n in nodes if n.unschedulable)
+        started = (
+            s.action for s in self._node_steps if s.id in view.steps and view.steps[s.id].attempts
+        )
         return Circumstances(
             now=now,
             unix_time=run.ports.clock.now(),
             in_progress=(cordoned & own) - skipped,
             not_ready=not_ready,
             skipped=frozenset(skipped),
+            nodes=frozenset(self._cache.nodes),
+            changed={a.node: a.REMOVES_MACHINE for a in started},
             after_api_outage=now - self._api_outage_at < API_RECOVERY_SECONDS,
         )
 

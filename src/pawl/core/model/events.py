@@ -159,6 +159,7 @@ class HealthChecksEvaluated(Event, frozen=True, kw_only=True, tag="metric-checks
     verdict: str
     why: str
     ends: int = 0
+    lacks_data: bool = False
     failed: tuple[str, ...] = ()
 
 

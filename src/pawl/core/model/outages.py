@@ -56,11 +56,12 @@ class Regression(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Baseline(msgspec.Struct, frozen=True, array_like=True):
-    """The healthy and desired replicas that a subject had, and the workloads behind a Service."""
+    """The healthy and desired replicas that a subject had. See `Availability` for the fields."""
 
     healthy: int = 0
     desired: int = 0
     workloads: tuple[str, ...] = ()
+    vacated: tuple[str, ...] = ()
 
     def required(self, desired: int) -> int:
         """Return how many of `desired` replicas must be healthy. A scale-up adds no requirement,

@@ -33,13 +33,15 @@ class NodeResult(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         failed: The cause of each failure, such as "no answer from the Service at 10.96.0.10:53".
-        not_run: Why the test could not run, for a cause that is unrelated to the network, or "".
+        not_run: Why the test could not run, or "".
+        pool: The node's pool. It is set only in the baseline.
     """
 
     node: str
     passed: tuple[NetworkPath, ...] = ()
     failed: dict[NetworkPath, str] = {}
     not_run: str = ""
+    pool: str = ""
 
 
 def needs_check(actions: Iterable[Action]) -> bool:
@@ -56,3 +58,10 @@ def expected_paths(baseline: Sequence[NodeResult], node: str) -> set[NetworkPath
     except those that were already failing on this node."""
     broken = {path for result in baseline if result.node == node for path in result.failed}
     return set() if "start" in broken else {p for r in baseline for p in r.passed} - broken
+
+
+def was_testable(baseline: Sequence[NodeResult], node: str, pool: str) -> bool:
+    """Return whether the test could run on a node at the baseline. A node that was not tested then
+    is compared with its pool, or else with all nodes."""
+    peers = [r for r in baseline if r.node == node] or [r for r in baseline if r.pool == pool]
+    return any(not r.not_run for r in peers or baseline)

@@ -262,6 +262,7 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
                 verdict=event.verdict,
                 why=event.why,
                 ends=event.ends,
+                lacks_data=event.lacks_data,
                 failed=event.failed,
                 waived=checks.waived and event.verdict != "pass",
             )

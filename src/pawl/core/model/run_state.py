@@ -65,6 +65,7 @@ class MetricCheckState(msgspec.Struct, frozen=True, kw_only=True):
     failed: tuple[str, ...] = ()
     accepted: tuple[str, ...] = ()
     waived: bool = False
+    lacks_data: bool = False
 
     @property
     def open(self) -> bool:

@@ -34,6 +34,7 @@ class MetricResult(msgspec.Struct, frozen=True, kw_only=True):
         q: The p-value after that correction.
         min_detectable_change: The smallest relative change that this data could have detected.
         preexisting: Whether the problem already existed before the upgrade.
+        has_lost_data: Whether only the old nodes or the time before the upgrade have samples.
     """
 
     check: str
@@ -51,6 +52,7 @@ class MetricResult(msgspec.Struct, frozen=True, kw_only=True):
     samples: tuple[int, int] = (0, 0)
     min_detectable_change: float | None = None
     preexisting: bool = False
+    has_lost_data: bool = False
     required: bool = False
     limit: float | None = None
     new: Curve | None = None
@@ -81,6 +83,13 @@ class MetricEvaluation(msgspec.Struct, frozen=True, kw_only=True):
     why: str
     results: tuple[MetricResult, ...] = ()
     errors: tuple[str, ...] = ()
+
+    @property
+    def lacks_data(self) -> bool:
+        """Return whether a query failed, no check has data, or a check has lost all its data."""
+        present = [r for r in self.results if r.verdict != "absent"]
+        working = {r.check for r in present if not r.has_lost_data}
+        return bool(self.errors) or not present or any(r.check not in working for r in present)
 
     @property
     def failed(self) -> tuple[MetricResult, ...]:

@@ -73,6 +73,8 @@ class WatchedController(msgspec.Struct, frozen=True, kw_only=True):
     template: int = 0
     """A checksum of the pod template."""
     is_updating: bool = False
+    max_unavailable: int | None = None
+    """The number of pods that a rollout may take down, or None if there is no limit."""
 
 
 class WatchedEndpoints(msgspec.Struct, frozen=True, kw_only=True):

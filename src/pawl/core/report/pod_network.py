@@ -22,6 +22,13 @@ def pod_network_notes(events: Sequence[AnyEvent]) -> list[str]:
     return describe_gaps(baselines[-1].results, later) if baselines else []
 
 
+def untested_nodes(events: Sequence[AnyEvent]) -> list[str]:
+    """Return a sentence for the verdict if the last test after a change did not run on a node."""
+    last = {r.node: r for event in of_type(events, NetworkTested) for r in event.results}
+    nodes = sorted(node for node, result in last.items() if result.not_run)
+    return [f"The pod network test could not run on {abbreviate(nodes)}."] if nodes else []
+
+
 def describe_gaps(baseline: Sequence[NodeResult], later: Iterable[NodeResult] = ()) -> list[str]:
     """Return one sentence for each reason why a node or a path was not checked."""
     gaps: dict[tuple[str, str], set[str]] = defaultdict(set)

@@ -42,6 +42,7 @@ from pawl.core.model.rehearsal import Rehearsal
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.verification import MetricEvaluation
 from pawl.core.model.verification import Outcome as PackOutcome
+from pawl.core.preflight.pool_sizes import shrunken_pools
 from pawl.core.report.applications import Downtime, RunOutages
 from pawl.core.report.disconnections import with_disconnections
 from pawl.core.report.drain_times import summarize_drains
@@ -50,7 +51,7 @@ from pawl.core.report.incidents import Incident, incidents
 from pawl.core.report.indicators import Indicator, evaluate_indicators
 from pawl.core.report.inventory import InventoryRow, compare
 from pawl.core.report.measured import ProbeResults
-from pawl.core.report.pod_network import pod_network_notes
+from pawl.core.report.pod_network import pod_network_notes, untested_nodes
 from pawl.core.report.redundancy import (
     API_SERVER,
     ETCD,
@@ -243,6 +244,8 @@ def build(
     hosts = {ETCD: set(plan.source.members)}
     hosts[API_SERVER] = {server.host for server in before.api_servers} if before else set()
     opening = describe_outcome(plan, outcome, why, unplanned)
+    if outcome == "done" and after:
+        opening = " ".join([opening, *shrunken_pools(plan, after), *untested_nodes(run_events)])
     return Report(
         cluster=plan.cluster,
         run=started.run,

@@ -222,8 +222,8 @@ async def soak(action: Soak, ctx: Context) -> str:
 
     The time restarts with each attempt, because unmonitored time does not count. With metric health
     checks, the soak continues until an evaluation that started after the soak time passes. If the
-    results stay inconclusive, the run pauses for the operator. The final soak never pauses: it runs
-    for at most twice its duration and then reports the inconclusive checks.
+    results stay inconclusive, the run pauses for the operator. The final soak pauses only if data
+    is missing. Otherwise, it runs for at most twice its duration and reports inconclusive checks.
     """
     await _require_condition(action, ctx)
     hosts = tuple(h.name for h in ctx.state.hosts)
@@ -240,7 +240,9 @@ async def soak(action: Soak, ctx: Context) -> str:
     while True:
         remaining = ends_at - ctx.now()
         blocker = ctx.gates(ends_at) if remaining <= 0 else ""
-        gives_up = is_final and remaining <= -min(extension, action.seconds)
+        metrics = ctx.view().metric_checks
+        may_give_up = is_final and not (metrics and metrics.lacks_data)
+        gives_up = may_give_up and remaining <= -min(extension, action.seconds)
         degraded = regression_blocker(ctx, since=ends_at)
         if remaining <= 0 and not (regressions or degraded) and (gives_up or not blocker):
             if action.scope == "add-on":
@@ -249,7 +251,7 @@ async def soak(action: Soak, ctx: Context) -> str:
             blocker = blocker or ctx.applications.prober_gap()
             suffix = f", but {blocker}" if blocker else "."
             return f"{action.seconds:.0f} s without a regression{condition}{suffix}"
-        if blocker and not is_final and remaining <= -extension:
+        if blocker and not may_give_up and remaining <= -extension:
             ctx.pause(
                 f"The soak is over, but {blocker} Check with `pawl verify`, and if the cluster is "
                 "healthy, run `pawl run`.",

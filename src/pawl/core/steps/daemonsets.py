@@ -12,7 +12,75 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pawl.core.drain.inventory.daemonset_gaps import DaemonSetGap, daemonset_gaps
+from pawl.core.drain.inventory.node_filters import DAEMON_TOLERATIONS, node_mismatch
 from pawl.core.engine.context import Context, Interrupted
+from pawl.core.model.errors import Temporary
+from pawl.core.model.kube.facts import Workloads
+from pawl.core.model.outages import Regression
+from pawl.core.steps.applications import pause_for
+
+DAEMONSETS = "daemonsets"
+"""The milestone that lists the DaemonSets of the node that a step replaces."""
+LABEL_POLL_SECONDS = 5.0
+
+
+async def record_daemonsets(ctx: Context, old: str) -> None:
+    """Record the DaemonSets that have a Ready pod on a node that will be replaced."""
+    pods = await ctx.ports.kube.pods_on(old)
+    names = {
+        f"{p.namespace}/{p.owner}" for p in pods if p.ready and p.owner.startswith("DaemonSet/")
+    }
+    if names or ctx.has_reached(DAEMONSETS):
+        ctx.reach(DAEMONSETS, " ".join(sorted(names)))
+
+
+async def require_same_daemonsets(ctx: Context, old: str, new: str, *, taints: bool) -> None:
+    """Wait until the recorded DaemonSets of the node `old` also select its successor `new`.
+
+    Controllers can take minutes to label a new node and to remove its startup taints. If `taints`
+    is false, only labels are compared.
+
+    Raises:
+        Interrupted: A DaemonSet would lose a pod, and the run was paused.
+    """
+    accepted = {name for name, pods in ctx.view().accepted_regressions.items() if not pods}
+    expected = set((ctx.milestone(DAEMONSETS) or "").split()) - accepted
+    lost: list[Regression] = []
+
+    async def blocker() -> str | None:
+        ctx.safe_point()
+        facts = await _read_workloads(ctx)
+        lost[:] = [
+            Regression(
+                subject=c.key,
+                problem=f"{c.key} loses its pod on {old}, because it excludes nodes that {why}, "
+                f"such as the successor {new}. Fix that node and the group's template.",
+            )
+            for node in facts.nodes
+            if node.name == new
+            for c in facts.controllers
+            if c.key in expected
+            if (why := node_mismatch(node, c.shape, DAEMON_TOLERATIONS, taints=taints))
+        ]
+        return lost[0].problem if lost else None
+
+    if (
+        expected
+        and not ctx.is_reverting
+        and await ctx.poll(blocker, ctx.timeouts.daemonsets_ready, LABEL_POLL_SECONDS)
+    ):
+        pause_for(ctx, lost)
+
+
+async def _read_workloads(ctx: Context) -> Workloads:
+    """Read the workloads. Raises `Temporary` if a required list was readable only at planning."""
+    facts = await ctx.workloads()
+    known = {f.subject for f in ctx.plan.findings if f.code == "PAWL-W000"}
+    for gap in (g for g in facts.gaps if g.source in ("DaemonSet", "Node", "Pod")):
+        subject = f"workloads of {gap.source}"
+        if not (ctx.is_reverting or subject in known or ctx.plan.accepts("PAWL-W000", subject)):
+            raise Temporary(f"the {gap.source} list can no longer be read: {gap.why}.", 5.0)
+    return facts
 
 
 async def wait_for_daemonsets(ctx: Context, node: str) -> str:
@@ -73,7 +141,7 @@ class _DaemonSetPoller:
         return f"{self.awaited[0]}." if self.awaited else None
 
     async def _read(self) -> None:
-        facts = await self.ctx.workloads()
+        facts = await _read_workloads(self.ctx)
         if not facts.complete:
             self.unread = f"; its DaemonSets could not be determined ({facts.unread[0].source})"
         new_nodes = [n.name for n in facts.nodes if n.name not in self.ctx.plan.source.cordoned]

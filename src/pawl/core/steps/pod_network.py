@@ -9,6 +9,8 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from pawl.core.drain.execution.node_markers import observe_nodes
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import StepFailed, Unreachable
@@ -22,6 +24,7 @@ from pawl.core.model.pod_network import (
     NodeResult,
     expected_paths,
     needs_check,
+    was_testable,
 )
 from pawl.core.report.pod_network import describe_gaps
 from pawl.core.steps.applications import pause_for
@@ -47,6 +50,7 @@ async def take_baseline(ctx: Context) -> str:
     if doubtful := [r.node for r in results if r.failed or r.not_run]:
         results = [r for r in results if r.node not in doubtful]
         results += await _test(ctx, doubtful, new_service=True)
+    results = [replace(r, pool=_pool(ctx, r.node)) for r in results]
     ctx.record(NetworkBaseline(results=tuple(results), **ctx.stamp()))
     return "".join(f" {gap}" for gap in describe_gaps(results))
 
@@ -57,9 +61,11 @@ async def require_pod_network(ctx: Context, node: str = "") -> None:
     A single node is cordoned when it fails, and the caller uncordons it.
 
     Raises:
-        Interrupted: A path that worked at the baseline keeps failing, and the run is paused.
+        Interrupted: A path that worked at the baseline keeps failing or can no longer be tested,
+            and the run is paused.
     """
-    if ctx.is_reverting or not expected_paths(ctx.view().network_baseline, node):
+    baseline = ctx.view().network_baseline
+    if ctx.is_reverting or not expected_paths(baseline, node):
         return
     deadline = ctx.now() + (NODE_SECONDS if node else FAILURE_SECONDS)
     results: dict[str, NodeResult] = {}
@@ -73,9 +79,12 @@ async def require_pod_network(ctx: Context, node: str = "") -> None:
         pending = [n for n in nodes if n in failing or n not in results or results[n].not_run]
         results |= {r.node: r for r in await _test(ctx, pending, new_service=not node)}
         results = {name: results[name] for name in nodes}
-        # A broken network can also break the DNS pods, or a webhook that admits the test pods.
-        is_blind = not node and all(r.not_run for r in results.values())
-        failures = _failures(ctx, [*results.values()], set(nodes) if is_blind else failing)
+        # The fault can also block the kubelet's port, the DNS pods or an admission webhook.
+        required = {n for n in nodes if was_testable(baseline, n, _pool(ctx, n))}
+        is_doubtful = node in required - failing and results[node].not_run
+        if is_doubtful and await _is_blocked_elsewhere(ctx, node):
+            required = set()
+        failures = _failures(ctx, [*results.values()], required | failing)
         if failures and node:
             await cordon(ctx, node)
         is_complete = is_retry or not any(r.not_run for r in results.values())
@@ -105,6 +114,24 @@ async def delete_test_pods(ctx: Context) -> list[str]:
     return []
 
 
+def _pool(ctx: Context, name: str) -> str:
+    return ctx.state.pool_of(node) if (node := ctx.state.node(name)) else ""
+
+
+async def _is_blocked_elsewhere(ctx: Context, node: str) -> bool:
+    """Return whether the test cannot run on the other nodes that passed it at the baseline either.
+    The cause is then not this node, or it is the cordon, which can keep the DNS pods Pending."""
+    serving = {n.name for n in (await observe_nodes(ctx)).nodes if n.ready and not n.unschedulable}
+    others = [
+        r.node
+        for r in ctx.view().network_baseline
+        if r.passed and r.node in serving - {node}
+        if _subject("start", r.node) not in ctx.accepted_regressions
+    ]
+    results = await _test(ctx, others, new_service=False)
+    return bool(results) and all(r.not_run for r in results)
+
+
 def _sample(ctx: Context) -> list[str]:
     """Return up to `MAX_NODES` Ready nodes, spread evenly over the zones and node names."""
     nodes = ctx.exclusion().apply(ctx.state).nodes
@@ -126,7 +153,7 @@ def _failures(ctx: Context, results: Sequence[NodeResult], required: set[str]) -
     for result in results:
         failed = result.failed
         if result.not_run and result.node in required:
-            failed = {"start": result.not_run}
+            failed = {"start": f"the test can no longer run: {result.not_run}"}
         for path, cause in failed.items():
             accepted = ctx.accepted_regressions & {_subject(path, n) for n in ("*", result.node)}
             if not accepted and path in expected_paths(view.network_baseline, result.node):

@@ -19,6 +19,8 @@ class NetworkState:
     """Returns the paths that currently fail from a node."""
     obstacle: str | None = None
     """Why no test pod can run."""
+    is_blocked: Callable[[str], bool] | None = None
+    """Returns whether a firewall keeps the API server from reading a node's pod logs."""
     test_pods: list[str] = field(default_factory=list)
 
 
@@ -39,6 +41,8 @@ class SimPodNetwork(SimPort):
 
     def _result(self, node: str) -> NodeResult:
         world = self._process.world
+        if world.network.is_blocked and world.network.is_blocked(node):
+            return NodeResult(node=node, not_run="no route to port 10250")
         broken = world.network.broken_paths(node) if world.network.broken_paths else ()
         if "start" in broken:
             return NodeResult(node=node, failed={"start": "the pod has no sandbox"})

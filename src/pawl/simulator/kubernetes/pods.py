@@ -162,6 +162,11 @@ class DaemonSet:
     name: str
     starts: float = POD_START
     broken: tuple[str, ...] = ()
+    labeled: set[str] | None = None
+    """The nodes with the label that it selects, NAME=true, or None if it has no node selector."""
+
+    def selects(self, node: str) -> bool:
+        return self.labeled is None or node in self.labeled
 
     @property
     def owner(self) -> str:
@@ -272,7 +277,7 @@ class SimPods:
 
     def _cover(self, daemon: DaemonSet) -> None:
         covered = {p.node for p in self.pods.values() if p.owner == daemon.owner}
-        for node in sorted(self.nodes.keys() - covered):
+        for node in sorted(filter(daemon.selects, self.nodes.keys() - covered)):
             broken = bool(daemon.broken) and node.startswith(daemon.broken)
             self._add(
                 daemon.namespace,

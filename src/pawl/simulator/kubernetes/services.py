@@ -40,11 +40,17 @@ def application_objects(
         if kind := CONTROLLER_KINDS.get(d.kind):
             is_rolling = d.revision and any(p.revision < d.revision for p in world.pods.pods_of(d))
             objects[kind][d.key] = WatchedController(
-                name=d.key, desired=d.replicas, template=d.revision, is_updating=bool(is_rolling)
+                name=d.key,
+                desired=d.replicas,
+                template=d.revision,
+                is_updating=bool(is_rolling),
+                max_unavailable=d.replicas // 4 if d.surges else None,
             )
     for daemon in world.pods.daemons:
         name = f"{daemon.namespace}/{daemon.owner}"
-        objects["daemonsets"][name] = WatchedController(name=name, desired=len(world.nodes))
+        objects["daemonsets"][name] = WatchedController(
+            name=name, desired=sum(map(daemon.selects, world.nodes))
+        )
     own = (SimService(d.name, d.key) for d in world.pods.deployments if d.service)
     services = (*world.services, *own)
     objects["endpoints"] = {e.name: e for e in (_endpoints(s, pods) for s in services)}

@@ -54,7 +54,12 @@ def workload_facts(world: World) -> Workloads:
         for d in pods.deployments
     )
     controllers += tuple(
-        Controller(kind="DaemonSet", namespace=d.namespace, name=d.name, shape=shape)
+        Controller(
+            kind="DaemonSet",
+            namespace=d.namespace,
+            name=d.name,
+            shape=shape if d.labeled is None else PodShape(node_selector=((d.name, "true"),)),
+        )
         for d in pods.daemons
     )
     controllers += tuple(
@@ -109,7 +114,8 @@ def workload_facts(world: World) -> Workloads:
         nodes=tuple(
             Node(
                 name=n.name,
-                labels={HOSTNAME: n.name},
+                labels={HOSTNAME: n.name}
+                | {d.name: "true" for d in pods.daemons if n.name in (d.labeled or ())},
                 taints=(*n.taints, *((CORDON,) if n.unschedulable else ())),
                 unschedulable=n.unschedulable,
                 ready=pods.ready(n),

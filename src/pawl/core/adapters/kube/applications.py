@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import zlib
+from contextlib import suppress
 
 import msgspec
 
@@ -10,7 +11,9 @@ from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.objects import ApiServiceObject, EndpointSlice, WorkloadStatus
 from pawl.core.model.facts.workloads import ApiService
 from pawl.core.model.kube.api_common import ApiStruct, MetaPart
+from pawl.core.model.kube.api_objects import RollingPart, StrategyPart
 from pawl.core.model.kube.kinds import PATHS
+from pawl.core.model.kube.quantity import int_or_percent, resolve_int_or_percent
 from pawl.core.model.text import single_line
 from pawl.core.ports.watch import WatchedController, WatchedEndpoints
 
@@ -20,6 +23,8 @@ SERVICE_LABEL = "kubernetes.io/service-name"
 
 class _ControllerSpec(ApiStruct, frozen=True, kw_only=True):
     replicas: int = 1
+    strategy: StrategyPart | None = None
+    update_strategy: StrategyPart | None = None
     template: msgspec.Raw = msgspec.Raw(b"{}")
 
 
@@ -38,10 +43,21 @@ def controller_of(kind: str, controller: ControllerObject) -> WatchedController:
         name=f"{meta.namespace}/{kind}/{meta.name}",
         desired=0 if meta.deleted else desired,
         template=zlib.crc32(controller.spec.template),
+        max_unavailable=_max_unavailable(controller.spec, desired),
         is_updating=status.observed_generation < meta.generation
         or status.updated_replicas < status.replicas
         or status.updated_scheduled < status.desired_scheduled,
     )
+
+
+def _max_unavailable(spec: _ControllerSpec, desired: int) -> int | None:
+    """Return the limit of a rolling update, rounded up, or None for another strategy."""
+    strategy = spec.strategy or spec.update_strategy
+    if strategy and strategy.type == "RollingUpdate":
+        with suppress(ValueError):
+            limit = int_or_percent((strategy.rolling_update or RollingPart()).max_unavailable)
+            return resolve_int_or_percent(limit or "1", desired, round_up=True)
+    return None
 
 
 def endpoints_of(endpoints: EndpointSlice) -> WatchedEndpoints:

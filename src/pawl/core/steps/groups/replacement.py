@@ -23,6 +23,7 @@ from pawl.core.model.facts.groups import Machine
 from pawl.core.model.plural import counted
 from pawl.core.steps import nodes
 from pawl.core.steps.cordons import NodeQuarantined, set_scale_down
+from pawl.core.steps.daemonsets import record_daemonsets
 from pawl.core.steps.groups import retirement, successor, template
 from pawl.core.steps.groups.control import GroupControl, observe_cluster
 from pawl.core.steps.groups.successor import POLL_SECONDS, BadMachine
@@ -66,6 +67,8 @@ class MachineReplacement:
     async def _replace(self) -> str:
         ctx, action, control = self._ctx, self._action, self._control
         surge, note = control.record.surge, ""
+        if action.node and not control.record.retiring:
+            await record_daemonsets(ctx, action.node)
         if surge and not control.record.retiring:
             note = await self._verify_successor()
             await self._taint_old_nodes()
@@ -109,7 +112,7 @@ class MachineReplacement:
         if node := ctx.state.node_on(new.name):
             earlier = (self._step_ctx.milestone(SUCCESSORS) or "").split()
             self._step_ctx.reach(SUCCESSORS, " ".join(dict.fromkeys((*earlier, node.name))))
-        return await successor.enter_service(ctx, action.role, new)
+        return await successor.enter_service(ctx, action, new)
 
     async def _taint_old_nodes(self) -> None:
         """Taint the group's old workers, so that an evicted pod rarely has to move twice."""

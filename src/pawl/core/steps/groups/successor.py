@@ -19,7 +19,7 @@ from pawl.core.model.version import release_prefix
 from pawl.core.preflight import skew
 from pawl.core.steps import api_server, etcd_health
 from pawl.core.steps.cordons import set_scale_down, uncordon
-from pawl.core.steps.daemonsets import wait_for_daemonsets
+from pawl.core.steps.daemonsets import require_same_daemonsets, wait_for_daemonsets
 from pawl.core.steps.groups.control import GroupControl
 from pawl.core.steps.groups.etcd_disk import DiskCheck
 from pawl.core.steps.pod_network import require_pod_network
@@ -135,9 +135,10 @@ async def wait_until_healthy(
         await ctx.sleep(POLL_SECONDS)
 
 
-async def enter_service(ctx: Context, role: GroupRole, new: Machine) -> str:
+async def enter_service(ctx: Context, action: ReplaceMachine, new: Machine) -> str:
     """Run the remaining checks of a healthy new machine, and let it receive traffic. Return a note
     about DaemonSet pods that are missing on it."""
+    role = action.role
     if role == "etcd":
         await etcd_health.wait_until_caught_up(ctx, new.name)
     if role == "control-plane":
@@ -147,9 +148,13 @@ async def enter_service(ctx: Context, role: GroupRole, new: Machine) -> str:
                 await balancer.add(new.name, new.address, epoch)
         await api_server.enter_balancer(ctx, new.name)
     node = ctx.state.node_on(new.name)
-    if node is None or (role == "control-plane" and has_mixed_api_servers(ctx.state)):
+    if node is None:
+        return ""
+    if role == "control-plane" and has_mixed_api_servers(ctx.state):
+        await require_same_daemonsets(ctx, action.node, node.name, taints=False)
         return ""
     await set_scale_down(ctx, node.name, disabled=True)  # It is empty until the drain.
+    await require_same_daemonsets(ctx, action.node, node.name, taints=True)
     return await check_node(ctx, node.name)
 
 

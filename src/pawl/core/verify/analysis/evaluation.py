@@ -20,6 +20,8 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from pawl.core.model.verification import MetricResult, Verdict
 from pawl.core.verify.analysis.checks import format_value
 from pawl.core.verify.analysis.curve import downsample
@@ -129,7 +131,7 @@ def _missing_data_result(comparison: MetricComparison) -> MetricResult:
             else "had data before the upgrade but has none now"
         )
         why = f"{check_label(comparison)} {problem}: missing data never counts as a pass."
-        return _build_result(comparison, "inconclusive", why, None)
+        return replace(_build_result(comparison, "inconclusive", why, None), has_lost_data=True)
     suffix = ", but it is required" if comparison.check.required else ""
     return _build_result(
         comparison, "absent", f"{comparison.check.title} has no data in this cluster{suffix}.", None

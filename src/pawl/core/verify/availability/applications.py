@@ -35,6 +35,8 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
         in_progress: The nodes that the run has cordoned and will return or delete.
         not_ready: The nodes that are not Ready.
         skipped: The nodes that the run continues without.
+        nodes: All nodes of the cluster.
+        changed: The nodes whose step has started, and whether it deletes the machine.
         after_api_outage: Whether an announced API outage is in progress or has just ended.
     """
 
@@ -43,6 +45,8 @@ class Circumstances(msgspec.Struct, frozen=True, kw_only=True):
     in_progress: frozenset[str] = frozenset()
     not_ready: frozenset[str] = frozenset()
     skipped: frozenset[str] = frozenset()
+    nodes: frozenset[str] = frozenset()
+    changed: dict[str, bool] = {}
     after_api_outage: bool = False
 
 
@@ -58,7 +62,9 @@ class Availability(msgspec.Struct, frozen=True, kw_only=True):
         is_daemonset: Whether all replicas belong to DaemonSets.
         unready_since: The monotonic time since which the longest unready pod has been unready, if
             unready pods are the only problem.
-        is_rolling: Whether a rollout explains the missing pods.
+        is_rolling: Whether a rollout explains missing pods.
+        max_unavailable: The number of missing pods that a rollout explains, or None for any number.
+        vacated: The nodes that have lost a DaemonSet's pod since the run changed them.
         drained_from: The nodes whose drain removed replicas that have not been replaced yet.
         workloads: The workloads behind a Service or an APIService.
         problem: A description of the state, to follow the subject's name.
@@ -72,6 +78,8 @@ class Availability(msgspec.Struct, frozen=True, kw_only=True):
     is_daemonset: bool = False
     unready_since: float = -inf
     is_rolling: bool = False
+    max_unavailable: int | None = None
+    vacated: tuple[str, ...] = ()
     drained_from: frozenset[str] = frozenset()
     workloads: tuple[str, ...] = ()
     problem: str = ""
@@ -99,6 +107,9 @@ class Applications:
         self._scale_downs: dict[str, tuple[float, int]] = {}
         """The time of each workload's last scale-down, and its size before."""
         self._empty_since: dict[str, float] = {}
+        self._vacated: dict[str, tuple[str, ...]] = {}
+        self._templates: dict[str, tuple[int, float]] = {}
+        """The pod template of each DaemonSet, and the time of its last change."""
 
     def update(self, old: object, new: object) -> None:
         """Apply the change of a watched object. `old` is None if it was created, and `new` is None
@@ -153,11 +164,19 @@ class Applications:
         changed, self._changed = self._changed - {"", _API_SERVERS}, set()
         return changed
 
-    def restore(self, subject: str, workloads: tuple[str, ...], cordoned: frozenset[str]) -> None:
+    def restore(
+        self,
+        subject: str,
+        workloads: tuple[str, ...],
+        vacated: tuple[str, ...],
+        cordoned: frozenset[str],
+    ) -> None:
         """Restore a subject from an earlier process of the run, whose drains of the `cordoned`
         nodes may have removed its pods."""
         self._changed.add(subject)
         self._drained_from[subject] = cordoned
+        if vacated:
+            self._vacated[subject] = vacated
         if workloads:
             self._backends[subject] = workloads
 
@@ -178,7 +197,29 @@ class Applications:
             return self._service(subject, run)
         return self._workload(subject, run)
 
-    def _desired(self, workload: str, pods: int) -> int:
+    def _required_daemons(self, name: str, lost_on: set[str], run: Circumstances) -> int:
+        """Return the number of pods that a DaemonSet must keep, and update its vacated nodes.
+
+        Its desired count also falls if a node loses a label. On a node that the run has changed,
+        only the owner's change of the template excuses that. The step that deletes a node checks
+        its successor, so a deleted node counts only if it had the last pod.
+        """
+        vacated, controller = self._vacated.pop(name, ()), self._controllers.get(name)
+        if controller is None:
+            return 0
+        template, changed_at = self._templates.get(name, (controller.template, -inf))
+        changed_at = changed_at if template == controller.template else run.now
+        self._templates[name] = controller.template, changed_at
+        if run.now - changed_at < SCALE_DOWN_SECONDS:
+            return 0
+        occupied = {pod.node for pod in self._pods[name].values()}
+        nodes = occupied | (lost_on.union(vacated) & run.changed.keys())
+        eligible = (nodes & run.nodes) - (run.not_ready - run.in_progress)
+        kept = eligible or set(sorted(filter(run.changed.get, nodes))[:1])
+        self._vacated[name] = tuple(sorted(kept - occupied))
+        return len(kept)
+
+    def _desired(self, workload: str, pods: int, minimum: int) -> int:
         """Return the number of pods that a workload should have.
 
         The pods of other controllers are counted, because their specs differ. If a drain removed
@@ -188,18 +229,22 @@ class Applications:
         kind = workload.split("/")[1]
         if kind in CONTROLLER_KINDS:
             controller = self._controllers.get(workload)
-            if controller is None or not controller.desired:
+            desired = max(minimum, controller.desired) if controller else 0
+            if not desired:
                 self.end_drain(workload)
-            return controller.desired if controller else 0
+            return desired
         if pods or kind == "Pod" or not self._drained_from.get(workload):
             return pods
         return int(any(workload in backends for backends in self._backends.values()))
 
     def _workload(self, name: str, run: Circumstances) -> Availability:
         pods = self._pods[name].values()
-        if drained := run.in_progress.intersection(self._lost_pods_on.pop(name, ())):
+        lost_on = self._lost_pods_on.pop(name, set())
+        if drained := run.in_progress.intersection(lost_on):
             self._drained_from[name] = drained.union(self._drained_from.get(name, ()))
-        desired = self._desired(name, len(pods))
+        is_daemonset = name.split("/")[1] == "DaemonSet"
+        minimum = self._required_daemons(name, lost_on, run) if is_daemonset else 0
+        desired = self._desired(name, len(pods), minimum)
         if desired < self._sizes.get(name, 0):
             self._scale_downs[name] = run.now, self._sizes[name]
         self._sizes[name] = desired
@@ -207,8 +252,9 @@ class Applications:
         crash_free = 0.0 if run.after_api_outage else CRASH_FREE_SECONDS
         relapsing = _crashed_since(ready, run.unix_time - crash_free)
         crashing = relapsing + sum(p.crashing and not p.ready for p in pods)
-        is_daemonset = name.split("/")[1] == "DaemonSet"
-        failed, excused, unready_since = 0, 0, run.now
+        vacated = self._vacated.get(name, ())
+        excused = sum(node in run.in_progress or node in run.skipped for node in vacated)
+        failed, unready_since = 0, run.now
         for pod in (p for p in pods if not p.ready):
             if pod.node in run.in_progress or pod.node in run.not_ready:
                 self._restarts_when_ready.pop(pod.uid, None)  # It starts again with its node.
@@ -239,6 +285,8 @@ class Applications:
             if ready and len(pods) >= desired and not crashing
             else -inf,
             is_rolling=name in self._rolling and not (is_upgrade or drained_from or failed),
+            max_unavailable=controller.max_unavailable if controller else None,
+            vacated=vacated,
             drained_from=drained_from,
             problem=f"has {len(ready)} of {desired} pods Ready"
             + (f", and {crashing} in a crash loop" if crashing else ""),

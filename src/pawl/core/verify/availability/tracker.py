@@ -80,7 +80,8 @@ class Tracker:
         for subject, state in states.items():
             required = self._update_baseline(subject, state, run.now).required(state.desired)
             self._update_shortfall(subject, state, required, run.now)
-            is_rollout = state.is_rolling and state.healthy
+            allowed = required if state.max_unavailable is None else state.max_unavailable
+            is_rollout = state.is_rolling and state.healthy >= max(1, required - allowed)
             if state.healthy < required and not is_rollout:
                 self._degrade(subject, state, run)
             else:
@@ -131,7 +132,7 @@ class Tracker:
                 self._candidates[subject] = (stable, now) if is_applied else (candidate, since)
         if baseline.healthy:
             workloads = state.workloads or baseline.workloads
-            self.baseline[subject] = replace(baseline, workloads=workloads)
+            self.baseline[subject] = replace(baseline, workloads=workloads, vacated=state.vacated)
         else:
             self.baseline.pop(subject, None)
         return baseline

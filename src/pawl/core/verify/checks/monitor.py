@@ -210,6 +210,7 @@ class MetricCheckMonitor:
                 verdict=evaluation.verdict,
                 why=evaluation.why,
                 ends=ends,
+                lacks_data=evaluation.lacks_data,
                 failed=tuple(sorted(confirmed)),
                 **self._journal.stamp(),
             )

@@ -185,3 +185,33 @@ def test_client_of_a_workload_that_waits_for_a_slow_node_has_time_to_recover() -
     for now in (1, 900):
         tracker.update(states, Circumstances(now=now, unix_time=now, in_progress=FIRST_NODE))
     assert [tracker.is_lasting("client", now) for now in (910, 970)] == [False, True]
+
+
+def test_rollout_excuses_only_as_many_pods_as_its_strategy_allows() -> None:
+    app = App("Deployment", 4)
+    app.change("owner", template=1, is_updating=True, max_unavailable=1)
+    app.put("p3", None)
+    assert app.lasting_after(700) == set()
+    app.change("p2", ready=False, crashing=True)
+    assert app.lasting_after(700) == {app.name}
+
+
+@pytest.mark.parametrize(
+    ("pods", "nodes", "changed", "template", "is_regression"),
+    [
+        pytest.param(2, {"n0", "n1"}, {"n0": False}, 0, True, id="upgrade removes a label"),
+        pytest.param(2, {"n0", "n1"}, {"n0": False}, 1, False, id="owner changes the selector"),
+        pytest.param(2, {"n0", "n1"}, {"n1": False}, 0, False, id="operator removes a label"),
+        pytest.param(1, {"new"}, {"n0": True}, 0, True, id="last node is replaced"),
+        pytest.param(1, {"new"}, {"n0": False}, 0, False, id="autoscaler deletes the last node"),
+    ],
+)
+def test_smaller_daemonset_is_a_regression_if_the_run_caused_it(
+    pods: int, nodes: set[str], changed: dict[str, bool], template: int, is_regression: bool
+) -> None:
+    app, run = App("DaemonSet", pods), {"nodes": frozenset(nodes), "changed": changed}
+    app.change("owner", desired=pods - 1, template=template)
+    app.lasting_after(2, **run)
+    app.remove_first_pod()
+    assert app.name not in app.lasting_after(700, in_progress=FIRST_NODE, **run)
+    assert (app.name in app.lasting_after(700, **run)) == is_regression
