@@ -30,13 +30,16 @@ def output_of(job: subprocess.Popen[str], code: int = 0) -> str:
 
 
 def acknowledge_release_notes(forge: Forge, comment: str) -> None:
-    """Run the commands from a pull request comment on a runner, as the comment instructs."""
+    """Run the commands from a pull request comment and merge the waivers file."""
     commands = re.findall(r"pawl check changelog [^`]* --ack \S+", comment)
     assert commands, "without SSH, the notes about the kubelet need a review"
-    assert "Acknowledge release notes on the runner" in comment
+    assert "add the changed waivers file" in comment
     for command in commands:
         argv = [sys.executable, "-m", *shlex.split(command), "--by=ben", "--note=not affected"]
-        subprocess.run(argv, cwd=forge.checkout(), check=True)
+        subprocess.run(argv, cwd=forge.work, check=True)
+    forge.git("add", "envs/dev/.pawl-waivers.yaml")
+    forge.git("commit", "--quiet", "--message=dev: acknowledge the release notes", by="ben")
+    forge.git("push", "--quiet", "origin", "HEAD:main")
 
 
 def test_merge_replaces_every_machine_and_survives_a_killed_runner(

@@ -148,7 +148,7 @@ def test_blocked_drain_scenario_reports_the_pdb_before_the_run(tmp_path: Path) -
     assert versions(tmp_path) == ({NEW}, {NEW})
 
 
-def test_unannounced_outage_sets_the_exit_code_of_a_completed_run(sandbox: Path) -> None:
+def test_unannounced_outage_sets_the_exit_code_until_it_is_accepted(sandbox: Path) -> None:
     plan = json.loads(pawl(sandbox, "plan", "--to", NEW, "-o", "json"))
     pawl(sandbox, "approve", plan["digest"])
     pawl(sandbox, "run", "--no-wait", code=1)
@@ -163,8 +163,12 @@ def test_unannounced_outage_sets_the_exit_code_of_a_completed_run(sandbox: Path)
 
     anyio.run(record_outage)
     pawl(sandbox, "approve", plan["digest"], *{s["approval"] for s in plan["steps"]} - {""})
-    assert "unannounced downtime: a/Rollout/b (20 s)" in pawl(sandbox, "run", code=1)
+    retry = ("upgrade", "--to", NEW, "--yes")
+    assert "unannounced downtime: a/Rollout/b (20 s)" in pawl(sandbox, *retry, code=1)
     assert "completed with 1 incident (1 outage)" in pawl(sandbox, "report", code=1)
+    run = pawl(sandbox, *retry, code=1).partition("pawl approve ")[2].split()[0]
+    pawl(sandbox, "approve", run, "--reason", "unrelated")
+    assert "Nothing to do" in pawl(sandbox, *retry)
 
 
 def test_upgrade_without_a_terminal_approves_nothing(sandbox: Path) -> None:
@@ -193,7 +197,8 @@ def test_upgrade_prompts_at_the_start_and_at_the_point_of_no_return(sandbox: Pat
 def test_declining_the_point_of_no_return_pauses_while_rollback_is_possible(sandbox: Path) -> None:
     code, output = upgrade_on_a_terminal(sandbox, "y", "n")
     assert (code, "was declined" in output) == (1, True)
-    assert "is unfinished" in pawl(sandbox, "upgrade", "--to", NEW, "--yes", code=2)
+    assert "is unfinished" in pawl(sandbox, "maintain", "--reboot=always", "--yes", code=2)
+    assert "was declined" in pawl(sandbox, "upgrade", "--to", NEW, "--yes", code=1)
     pawl(sandbox, "rollback", "--yes")
     assert versions(sandbox) == ({OLD}, {OLD})
 

@@ -72,3 +72,11 @@ def test_newer_plan_is_shown_and_approved_in_the_web_ui(tmp_path: Path) -> None:
             assert "newer plan" not in now
 
     anyio.run(run)
+
+
+def test_plan_without_changes_needs_no_approval(tmp_path: Path) -> None:
+    """`pawl upgrade` stores such a plan whenever it checks a cluster that is already upgraded."""
+    site = Site(tmp_path, "dev-1").with_completed_run()
+    site.plan = replace(site.plan, steps=site.plan.steps[:1])
+    newer(site)
+    assert status_of(site).kind == "done"

@@ -77,8 +77,8 @@ class JournalSummary:
         """Return the plan that is running or will run next, with its run state, or None.
 
         This is the plan of the latest run if that run is unfinished, and otherwise a plan that was
-        created later. An unapproved plan is ignored unless it was created after `since` (Unix
-        time).
+        created later. An unapproved plan is ignored unless it makes changes and was created after
+        `since` (Unix time).
         """
         view = self.view
         if view.run and view.outcome not in ENDED:
@@ -95,7 +95,7 @@ class JournalSummary:
                     raise
                 continue
             created_at = plan.source.taken_at
-            is_eligible = digest == approved or created_at > since
+            is_eligible = digest == approved or (created_at > since and len(plan.steps) > 1)
             if self._requested_plan or (is_eligible and created_at > (view.started_at or 0.0)):
                 return plan, self.plan_approvals
         return None

@@ -102,6 +102,40 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
     nodes: tuple[str, ...] = ()
     confirm_nodes: bool = False
 
+    @classmethod
+    def from_target(cls, target: Target) -> Goal:
+        """Return the goal that requests exactly the target of an existing plan."""
+        return cls(
+            kubernetes=target.kubernetes,
+            etcd=target.etcd or KEEP,
+            only=target.only,
+            pool=target.pool,
+            nodes=target.nodes or (),
+            confirm_nodes=bool(target.confirm_nodes),
+            single_step=not target.two_step,
+            allow_untested=target.allow_untested,
+            containerd=target.containerd,
+            hooks=target.hooks,
+            reboot=target.reboot,
+            renew_certificates=target.renew_certificates,
+            defragment_etcd=target.defragment_etcd,
+        )
+
+    def matches(self, plan: Plan) -> bool:
+        """Return whether a plan does the work that this goal requests.
+
+        A minor version matches any of its releases, because a newer patch may have been published
+        since the plan was made.
+        """
+        for product, version in (("kubernetes", self.kubernetes), ("etcd", self.etcd)):
+            requested = self.releases.get(version, version).removeprefix("v")
+            if not f"{plan.target.requested.get(product, '')}.".startswith(f"{requested}."):
+                return False
+        planned = Goal.from_target(plan.target)
+        return not plan.is_rollback and self == replace(
+            planned, kubernetes=self.kubernetes, etcd=self.etcd, releases=self.releases
+        )
+
 
 async def plan(
     cluster: Cluster,

@@ -22,7 +22,7 @@ from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.engine import plan_records
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.plan import KEEP, Plan
+from pawl.core.model.plan import Plan
 from pawl.core.model.text import single_line
 from pawl.core.model.version import Version
 from pawl.core.planning.as_planned import as_planned
@@ -97,29 +97,13 @@ def _data_mismatch(plan: Plan) -> list[str]:
 async def _replan_upgrade(cluster: Cluster, stored: Plan) -> tuple[Plan, ClusterState]:
     """Create a new upgrade plan for the same target versions as a stored plan, running even the
     checks that the stored plan skipped."""
-    target = stored.target
     empty_state = ClusterState(cluster=stored.cluster, taken_at=0.0)
     installed = {p.version for step in stored.steps for p in step.action.installs(empty_state)}
     try:
         releases = {str(v.minor_line): str(v) for v in sorted(map(Version.parse, installed))}
     except ValueError as error:
         raise Refused([f"{error}."]) from error
-    goal = Goal(
-        kubernetes=target.kubernetes,
-        etcd=target.etcd or KEEP,
-        only=target.only,
-        pool=target.pool,
-        nodes=target.nodes or (),
-        confirm_nodes=bool(target.confirm_nodes),
-        single_step=not target.two_step,
-        allow_untested=target.allow_untested,
-        releases=releases,
-        containerd=target.containerd,
-        hooks=target.hooks,
-        reboot=target.reboot,
-        renew_certificates=target.renew_certificates,
-        defragment_etcd=target.defragment_etcd,
-    )
+    goal = replace(Goal.from_target(stored.target), releases=releases)
     return await plan_with_state(cluster, goal, as_of=stored)
 
 

@@ -3,8 +3,7 @@ availability probes."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -14,12 +13,13 @@ from anyio import to_thread
 from pawl.app.selection import run_or_latest
 from pawl.core.decision.cluster_status import accept_command
 from pawl.core.engine.run_journal import APPROVALS
-from pawl.core.model.errors import PawlError
+from pawl.core.model.errors import JournalLost, PawlError
 from pawl.core.model.events import (
     Approved,
     RunStarted,
     UnannouncedDowntime,
 )
+from pawl.core.model.plan import Plan
 from pawl.core.model.replay import fold
 from pawl.core.ports.journal import Journal
 from pawl.core.report.applications import Downtime, RunOutages
@@ -49,14 +49,10 @@ class PromotionBlocker(msgspec.Struct, frozen=True, kw_only=True):
     is_data_loss: bool = False
 
     @property
-    def command(self) -> str:
-        return accept_command(self.run)
-
-    @property
     def sentence(self) -> str:
         if self.is_data_loss:
             return f"{self.why} Data loss cannot be accepted."
-        return f"{self.why} To continue, accept this with: {self.command}"
+        return f"{self.why} To continue, accept this with: {accept_command(self.run)}"
 
 
 def promotion_blocker(cluster: Cluster, run: str) -> PromotionBlocker | None:
@@ -79,6 +75,17 @@ def promotion_blocker(cluster: Cluster, run: str) -> PromotionBlocker | None:
     )
 
 
+def recent_runs(journal: Journal) -> Iterator[tuple[str, Plan]]:
+    """Yield the ID and the plan of the latest runs, newest first."""
+    for run in journal.runs()[:MAX_RUNS_SEARCHED]:
+        try:
+            yield run, journal.plan(fold(journal.first_and_last(run, 1)).plan, past=True)
+        except JournalLost:
+            raise
+        except (KeyError, PawlError):  # the plan is missing or has an incompatible format
+            continue
+
+
 def installing_runs(journal: Journal) -> dict[str, str]:
     """Return the ID of the run that installed the current release of each product.
 
@@ -87,12 +94,10 @@ def installing_runs(journal: Journal) -> dict[str, str]:
     upgrade.
     """
     found: dict[str, str] = {}
-    for run in journal.runs()[:MAX_RUNS_SEARCHED]:
-        with suppress(KeyError, PawlError):  # the plan is missing or has an incompatible format
-            plan = journal.plan(fold(journal.first_and_last(run, 1)).plan, past=True)
-            for product, release in plan.releases.items():
-                if plan.source.releases.get(product) != release:
-                    found.setdefault(product, run)
+    for run, plan in recent_runs(journal):
+        for product, release in plan.releases.items():
+            if plan.source.releases.get(product) != release:
+                found.setdefault(product, run)
     return found
 
 

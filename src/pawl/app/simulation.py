@@ -1,9 +1,9 @@
 """Provide access to a simulated cluster instead of a real one if pawl.yaml has a `simulator`
 section.
 
-The journal, the lock and the debug logs are real files. All other ports are the simulator's, and
-the simulated cluster is stored in the state directory. Only the process that holds the lock writes
-it, before each journal event, so the journal never records a change that a crash can lose.
+The journal, the lock and the debug logs are real. All other ports are the simulator's, and the
+simulated cluster is stored in a file. Only the process that holds the lock writes it, before each
+journal event, so the journal never records a change that a crash can lose.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from typing import NoReturn
 
 from pawl.app.session.complete import Session
 from pawl.core.adapters.config.schedule_file import ScheduleFile
-from pawl.core.adapters.store import FileLock, SqliteJournal
 from pawl.core.model.errors import ConfigError, PawlError
 from pawl.core.model.events import AnyEvent
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.config import Config
-from pawl.core.ports.lock import LockRecord
+from pawl.core.ports.journal import Journal
+from pawl.core.ports.lock import LocalLock, LockRecord
 from pawl.simulator.cluster import SimLock, SimSession
 from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.ports import SimObserver
@@ -45,16 +45,17 @@ class SimulatedSession(Session):
         self, config: Config, path: Path, stack: AsyncExitStack, files: ScheduleFile
     ) -> None:
         super().__init__(config, path, stack, files)
-        self._file = file = WorldFile(self.state_dir, World(created_at=0.0))
+        # Runners that use a database share only the backup directory.
+        directory = Path(config.backup.directory) if config.store else self.state_dir
+        self._file = file = WorldFile(directory, World(created_at=0.0))
         file.load()
         _require_simulated_hosts(config, path, file.world)
         simulated = SimSession(file.world, config, MemoryJournal(), SimLock(), "pawl")
         simulated.process.clock = file.world.clock  # loading the file moves this clock
         vars(self).update({name: getattr(simulated, name) for name in SIMULATED_ATTRIBUTES})
         self.observer = _ReloadingObserver(simulated.process, file)
-        self.lock = lock = _SavingLock(self.state_dir / "lock", file)
-        self.journal = journal = _SavingJournal(self.state_dir / "journal.db", lock.save_if_held)
-        stack.callback(journal.close)
+        lock = _SavingLock(self.lock, file)
+        vars(self).update(lock=lock, journal=_SavingJournal(self.journal, lock.save_if_held))
         if file.kill_after_stop:
             file.world.on("after", "stop", file.kill_after_stop, self._kill)
 
@@ -81,16 +82,19 @@ def _require_simulated_hosts(config: Config, path: Path, world: World) -> None:
         raise ConfigError(str(path), [problem])
 
 
-class _SavingLock(FileLock):
+class _SavingLock:
     """Loads the simulated cluster when the lock is acquired, and saves it on release."""
 
-    def __init__(self, path: Path, file: WorldFile) -> None:
-        super().__init__(path)
+    def __init__(self, lock: LocalLock, file: WorldFile) -> None:
+        self._lock = lock
         self._file = file
         self._is_held = False
 
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._lock, name)
+
     def acquire(self) -> LockRecord:
-        previous = super().acquire()
+        previous = self._lock.acquire()
         self._file.load()
         self._is_held = True
         return previous
@@ -98,21 +102,24 @@ class _SavingLock(FileLock):
     def release(self) -> None:
         self.save_if_held()
         self._is_held = False
-        super().release()
+        self._lock.release()
 
     def save_if_held(self) -> None:
         if self._is_held:
             self._file.save()
 
 
-class _SavingJournal(SqliteJournal):
-    def __init__(self, path: Path, save: Callable[[], None]) -> None:
-        super().__init__(path)
+class _SavingJournal:
+    def __init__(self, journal: Journal, save: Callable[[], None]) -> None:
+        self._journal = journal
         self._save = save
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._journal, name)
 
     def append(self, event: AnyEvent) -> None:
         self._save()
-        super().append(event)
+        self._journal.append(event)
 
 
 class _ReloadingObserver(SimObserver):

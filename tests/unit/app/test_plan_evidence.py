@@ -20,6 +20,7 @@ from pawl.app.check.plan_evidence import (
     components_to_upgrade,
     upgrade_path,
 )
+from pawl.app.check.waivers import acknowledge
 from pawl.app.plan import ChecksumPinner, compute_plan, skipped_checks
 from pawl.check.adapters.manifests import changelogs
 from pawl.check.changelog.facts import ApiFacts
@@ -34,7 +35,6 @@ from pawl.check.scan.facts import (
 )
 from pawl.cli.commands.plan import refusal_code
 from pawl.cli.goal import parse_goal
-from pawl.core.adapters.store.acknowledgements import JournalAcknowledgements
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import ConfigError, Refused, Unreachable
 from pawl.core.model.facts import edits
@@ -268,13 +268,16 @@ def test_unread_host_makes_the_result_incomplete(tmp_path: Path) -> None:
     assert refusal_code(caught.value) == 3
 
 
-def test_acknowledgement_unblocks_the_plan_and_is_recorded(tmp_path: Path) -> None:
+def test_acknowledgement_unblocks_the_plan_and_is_recorded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     enforcing = replace(use("worker-1", "kubelet"), selinux="enforcing")
     session = ScriptedSession(cluster(), changes={"worker-1": enforcing})
     with pytest.raises(Refused, match=r"PAWL-K001 .*139956-df661c.*enforcing on worker-1"):
         planned(session)
     done = Acknowledgement(item="139956-df661c", by="Ada", at="2026-11-24", note="volumes checked")
-    JournalAcknowledgements(session.journal).add((done,))
+    monkeypatch.chdir(tmp_path)
+    acknowledge(Path(session.config.findings.waivers), done)
     upgrade_plan = planned(session)
     assert "Ada on 2026-11-24: volumes checked" in [j.acknowledged for j in upgrade_plan.notes]
 

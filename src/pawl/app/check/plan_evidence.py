@@ -9,11 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 import anyio
 from msgspec.structs import replace
 
+from pawl.app.check.waivers import load_acknowledgments
 from pawl.app.restart_checks import with_restart_checks
 from pawl.check.changelog.applicability import evaluate_notes
 from pawl.check.changelog.facts import ApiFacts, Facts
@@ -321,9 +323,7 @@ class PreflightCollector:
         )
 
     def _acknowledged(self) -> tuple[Acknowledgement, ...]:
-        from pawl.core.adapters.store import acknowledgements
-
-        return acknowledgements.JournalAcknowledgements(self.session.journal).known()
+        return load_acknowledgments(Path(self.session.config.findings.waivers))
 
 
 def with_upgraded_addons(

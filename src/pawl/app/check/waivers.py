@@ -5,12 +5,15 @@ from __future__ import annotations
 from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
+
 from pawl.check.inventory import inventory_checks
 from pawl.check.scan.rules import CODES as SCAN_CODES
 from pawl.check.scan.rules import RULES
 from pawl.core.drain.planning.obstacles import CODES as DRAIN_CODES
 from pawl.core.model import waivers
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.release_notes import Acknowledgement
 from pawl.core.preflight.checks import CODES
 
 
@@ -68,4 +71,32 @@ def add(path: Path, waiver: waivers.Waiver, today: str) -> None:
     if waiver.expires < today:
         raise ConfigError("pawl check waive", [f"--expires {waiver.expires} is in the past"])
     if waiver not in load_if_exists(path).by_code:
-        append_entry(path, "waivers", entry)
+        append_entry(path, "waivers", entry, allow_bare_list=True)
+
+
+def load_acknowledgments(path: Path) -> tuple[Acknowledgement, ...]:
+    """Return the release note acknowledgments in a waivers file, which does not have to exist.
+
+    Raises:
+        ConfigError: The file or one of its acknowledgments is invalid.
+    """
+    from pawl.core.adapters.yaml_file import read
+
+    data, key = read(path) if path.is_file() else {}, waivers.ACKNOWLEDGMENTS
+    entries = data.get(key) if isinstance(data, dict) else None
+    try:
+        return msgspec.convert(entries or (), tuple[Acknowledgement, ...])
+    except msgspec.ValidationError as error:
+        raise ConfigError(str(path), [f"{key}: {error}"]) from error
+
+
+def acknowledge(path: Path, acknowledgment: Acknowledgement) -> None:
+    """Add a release note acknowledgment to a waivers file, unless the file already contains it.
+
+    Raises:
+        ConfigError: The existing file is invalid. The file is unchanged.
+    """
+    from pawl.core.adapters.yaml_append import append_entry
+
+    if acknowledgment not in load_acknowledgments(path):
+        append_entry(path, waivers.ACKNOWLEDGMENTS, msgspec.structs.asdict(acknowledgment))

@@ -11,15 +11,11 @@ from cyclopts import Parameter
 
 from pawl.cli import exit_codes
 from pawl.cli.dash import MAY_BE_DASH
-from pawl.cli.options import OUTPUT
+from pawl.cli.options import OUTPUT, WAIVERS, Waivers
 from pawl.cli.tabular import document
 
 if TYPE_CHECKING:
     from pawl.check.changelog.facts import Facts
-    from pawl.core.adapters.store.acknowledgements import (
-        FileAcknowledgements,
-        JournalAcknowledgements,
-    )
     from pawl.core.model.release_notes import Acknowledgement
 
 Output = Literal["markdown", "json", "html"]
@@ -57,10 +53,7 @@ def changelog(
             negative=(),
         ),
     ] = (),
-    acks: Annotated[
-        Path | None,
-        Parameter(help="File that stores acknowledgments (default: the cluster's journal)."),
-    ] = None,
+    waivers: Waivers = None,
     ack: Annotated[
         tuple[str, ...],
         Parameter(help="Acknowledge the release note with this ID; repeatable.", negative=()),
@@ -72,7 +65,8 @@ def changelog(
     """List urgent release notes, breaking changes, removals and deprecations between versions.
 
     Exit codes: 0 no open notes, 2 notes need review, 3 a changelog or manifest could not be read.
-    With --ack, the default output is only a confirmation, and the exit code is 0.
+    With --ack, pawl adds the notes to the waivers file, prints only a confirmation by default, and
+    exits with code 0.
 
     For example:
 
@@ -82,6 +76,7 @@ def changelog(
         pawl check changelog 1.36 1.37 --ack 138572-57d9d1 --by Ada --note unused
     """
     from pawl.app.check.changelog import notes_between
+    from pawl.app.check.waivers import acknowledge, load_acknowledgments
     from pawl.check.changelog import render
     from pawl.check.changelog.applicability import evaluate_notes
     from pawl.core.model.errors import ConfigError
@@ -89,11 +84,12 @@ def changelog(
     from pawl.core.release_data.store import default_release_data
 
     notes = notes_between(since, to, source, refresh=refresh)
-    store = _open_acknowledgment_store(acks, config)
+    file = waivers or _default_waivers_file(config)
     if ack:
-        store.add(_build_acknowledgments(ack, {i.id for i in notes.items}, by, note))
+        for acknowledgment in _build_acknowledgments(ack, {i.id for i in notes.items}, by, note):
+            acknowledge(file, acknowledgment)
         if output == "markdown":
-            print(f"{by} acknowledged {', '.join(ack)}")
+            print(f"{by} acknowledged {', '.join(ack)} in {file}")
             return exit_codes.DONE
     elif by or note:
         raise ConfigError("pawl check changelog", ["--by and --note require --ack ID"])
@@ -101,7 +97,9 @@ def changelog(
     checklist = Checklist(
         source=since,
         target=to,
-        notes=evaluate_notes(notes.items, facts, default_release_data(), store.known()),
+        notes=evaluate_notes(
+            notes.items, facts, default_release_data(), load_acknowledgments(file)
+        ),
         read=notes.read,
         unread=notes.unread,
         manifests_unread=facts.uses_unread,
@@ -151,20 +149,8 @@ def _build_acknowledgments(
     return tuple(Acknowledgement(item=name, by=by, at=today, note=note) for name in ids)
 
 
-def _open_acknowledgment_store(
-    path: Path | None, config: Path | None
-) -> FileAcknowledgements | JournalAcknowledgements:
-    """Open the store that records which release notes the operator has acknowledged: the --acks
-    file, the cluster's journal, or a file in the current directory."""
-    from pawl.app.factories.store import open_journal
+def _default_waivers_file(config: Path | None) -> Path:
     from pawl.core.adapters.config import find_config_if_any, load_config
-    from pawl.core.adapters.store.acknowledgements import (
-        FILE,
-        FileAcknowledgements,
-        JournalAcknowledgements,
-    )
 
-    config_path = None if path else find_config_if_any(config)
-    if config_path is None:
-        return FileAcknowledgements(path or Path(FILE))
-    return JournalAcknowledgements(open_journal(load_config(config_path, offline=True)))
+    found = find_config_if_any(config)
+    return Path(load_config(found, offline=True).findings.waivers if found else WAIVERS)

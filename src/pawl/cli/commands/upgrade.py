@@ -11,7 +11,9 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from pawl.app import operator_commands, wiring
-from pawl.app.report import report_on
+from pawl.app.plan import Goal
+from pawl.app.report import promotion_blocker, recent_runs, report_on
+from pawl.app.session.complete import Session
 from pawl.cli import exit_codes
 from pawl.cli.commands import plan as plan_command
 from pawl.cli.commands.rehearse import offer_rehearsal
@@ -25,8 +27,9 @@ from pawl.core.decision.approvals import is_irreversible
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Plan
-from pawl.core.model.run_state import ENDED, RunState, resume_command
+from pawl.core.model.run_state import ENDED, resume_command
 from pawl.core.report import markdown
+from pawl.core.verify.analysis.pack import not_passed
 from pawl.output.markdown import print_markdown
 
 
@@ -78,6 +81,10 @@ async def upgrade(
 
     The exit codes are those of `pawl run`, except that a completed run also returns 1 if it missed
     an availability or latency target.
+
+    With --yes, the command is safe to retry. It continues an unfinished run that has the same
+    target, but never ends a pause or resets a failed step. If the cluster is already upgraded, the
+    exit code is 1 as long as that run has problems that nobody has accepted with `pawl approve`.
 
     For example:
 
@@ -145,14 +152,18 @@ async def _plan_and_run(
         command=command,
     )
     async with wiring.open_session(config, offline=True) as session:
-        for run in session.journal.runs()[:1]:
-            _require_finished(read_run_state(session.journal, run))
+        unfinished = _unfinished_plan(
+            session, goal, may_continue=options.yes and not options.dry_run
+        )
+    if unfinished:
+        return await _run_and_report(unfinished, config, probe=options.probe)
     try:
         plan = await plan_command.plan_live(config, goal)
     except Refused as refused:
         return plan_command.print_refusal(refused, "text")
     if not plan_command.print_plan(plan, "text"):
-        return exit_codes.DONE
+        async with wiring.open_session(config, offline=True) as session:
+            return _earlier_run_exit_code(session, goal)
     print(flush=True)
     async with wiring.open_session(config) as session:
         if options.dry_run:
@@ -166,9 +177,13 @@ async def _plan_and_run(
         return exit_codes.FINDINGS
     points = [s.approval for s in plan.steps if is_irreversible(s)]
     await _approve(config, plan, "plan", *filter(None, points if options.yes else ()))
+    return await _run_and_report(plan, config, probe=options.probe)
+
+
+async def _run_and_report(plan: Plan, config: Path | None, *, probe: bool) -> int:
     screen = PromptingScreen("table", plan, config)
     code = await screen.prompt_during(
-        partial(run_in_windows, plan.digest, config, screen, wait=True, probe=options.probe)
+        partial(run_in_windows, plan.digest, config, screen, wait=True, probe=probe)
     )
     if screen.result is None or not screen.result.done:
         return code
@@ -177,19 +192,44 @@ async def _plan_and_run(
     print()
     print_markdown(markdown.render(report, summary=True))
     print(f"\nFull report: pawl report {report.run}")
-    return code or (exit_codes.FINDINGS if report.verdict.ok is False else exit_codes.DONE)
+    has_problems = report.verdict.ok is False or not_passed(report.packs)
+    return code or (exit_codes.FINDINGS if has_problems else exit_codes.DONE)
 
 
-def _require_finished(latest: RunState) -> None:
-    """Raise `Refused` if the latest run can still be continued."""
-    if latest.outcome not in ENDED:
-        command = resume_command(latest.run, aborted=bool(latest.aborted))
-        raise Refused(
-            [
-                f"run {latest.run} is unfinished. Continue it with `{command}`, undo it with "
-                "`pawl rollback`, or end it with `pawl runs abort`."
-            ]
-        )
+def _unfinished_plan(session: Session, goal: Goal, *, may_continue: bool) -> Plan | None:
+    """Return the plan of the unfinished run that an earlier attempt left, or None if there is none.
+
+    Raises:
+        Refused: The latest run is unfinished, but this command must not continue it.
+    """
+    runs = session.journal.runs()
+    if not runs or (latest := read_run_state(session.journal, runs[0])).outcome in ENDED:
+        return None
+    if not latest.run:  # A verification pack refused the run before it started.
+        return None
+    if may_continue and goal.matches(plan := session.journal.plan(latest.plan)):
+        print(f"continuing run {latest.run}", file=sys.stderr)
+        return plan
+    command = resume_command(latest.run, aborted=bool(latest.aborted))
+    raise Refused(
+        [
+            f"run {latest.run} is unfinished. Continue it with `{command}`, undo it with "
+            "`pawl rollback`, or end it with `pawl runs abort`."
+        ]
+    )
+
+
+def _earlier_run_exit_code(session: Session, goal: Goal) -> int:
+    """Return the exit code for a cluster that has reached the goal, and print any unaccepted
+    problems of the run that upgraded it. Otherwise, a retry would let the next wave start."""
+    runs = (run for run, plan in recent_runs(session.journal) if goal.matches(plan))
+    states = (read_run_state(session.journal, run) for run in runs)
+    done = next((state for state in states if state.outcome == "done"), None)
+    if done is None or done.approved(done.plan, done.run):
+        return exit_codes.DONE
+    if blocker := promotion_blocker(session, done.run):
+        print(f"Run {done.run} completed with problems: {blocker.sentence}")
+    return exit_codes.FINDINGS if blocker else exit_codes.DONE
 
 
 async def _confirm_plan(plan: Plan) -> bool:

@@ -67,23 +67,6 @@ def write_atomic(path: Path, data: bytes, mode: int = 0o600) -> None:
 
 
 @contextlib.contextmanager
-def lock_for_update(path: Path) -> Iterator[None]:
-    """Hold an exclusive lock while reading and rewriting a file.
-
-    The lock is taken on the parent directory, so no lock file is left behind. On network
-    filesystems without flock support, the block runs without a lock.
-    """
-    path.parent.mkdir(parents=True, exist_ok=True)
-    directory = os.open(path.parent, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        with contextlib.suppress(OSError):
-            fcntl.flock(directory, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(directory)
-
-
-@contextlib.contextmanager
 def flock(path: Path, *, exclusive: bool = True, wait: bool = True) -> Iterator[bool]:
     """Hold an flock on `path`, and yield whether it was acquired (always true with `wait`).
 

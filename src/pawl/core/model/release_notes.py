@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from typing import Literal
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -92,7 +92,7 @@ class Acknowledgement(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     """A record that an operator has handled a release note. `at` is a date such as "2026-11-24"."""
 
     item: str
-    by: str
+    by: Annotated[str, msgspec.Meta(pattern=r"\S")]
     at: str
     note: str = ""
 

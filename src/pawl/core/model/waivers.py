@@ -51,6 +51,8 @@ operator accepts a release note by acknowledging it, and an unknown target versi
 UNSUPPORTED_VERSION = "PAWL-H032"
 NOT_READ = "not-read"
 """The rule name for waiving files that could not be read."""
+ACKNOWLEDGMENTS = "acknowledgments"
+"""The key in the waivers file that lists the acknowledged release notes."""
 _CODE_PATTERNS = ("subject", "where")
 _RULE_PATTERNS = ("api_version", "kind", "namespace", "name")
 
@@ -141,6 +143,8 @@ def decode(
     Raises:
         ConfigError: Lists all invalid entries.
     """
+    if isinstance(data, dict) and data.keys() == {ACKNOWLEDGMENTS}:
+        return ()
     items = data.get("waivers") if isinstance(data, dict) else data
     if not isinstance(items, list):
         raise ConfigError(

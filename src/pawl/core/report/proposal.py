@@ -93,8 +93,8 @@ def _lines(p: Proposal) -> Iterator[str]:
         yield ""
         if any(blocker.code == "PAWL-K001" for blocker in p.blockers):
             yield (
-                "Acknowledge release notes on the runner, because pawl stores acknowledgments in "
-                "the environment's state directory. Then run this job again."
+                "Acknowledge the release notes in your checkout, and add the changed waivers file "
+                "to this pull request."
             )
             yield ""
     elif p.nothing:

@@ -177,7 +177,7 @@ def test_outdated_changelog_falls_back_to_shipped_urgent_notes(
     )
     (tmp_path / "CHANGELOG-1.37.md").write_text(old)
     (tmp_path / "CHANGELOG-1.36.md").write_text("# v1.36.0\n")
-    acks = tmp_path / "acks.json"
+    acks = tmp_path / "waivers.yaml"
     assert command("1.36", "1.37", source=str(tmp_path), acks=acks) == 2
     output = capsys.readouterr().out
     assert "has no notes for v1.37.0" in output
@@ -403,14 +403,14 @@ def test_command_reads_offline_and_keeps_acknowledgements(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "CHANGELOG-1.37.md").write_text(NOTES)
-    acks = tmp_path / "acks.json"
-    run = {"source": str(tmp_path), "acks": acks}
+    acks = tmp_path / "waivers.yaml"
+    run = {"source": str(tmp_path), "waivers": acks}
     assert command("1.36", "1.37", **run) == 2  # type: ignore[arg-type]
     found = notes()[11].id
     with pytest.raises(ConfigError, match="--by"):
         command("1.36", "1.37", ack=(found,), **run)  # type: ignore[arg-type]
     assert command("1.36", "1.37", ack=(found,), by="Ada", **run) == 0  # type: ignore[arg-type]
-    assert capsys.readouterr().out.endswith(f"\nAda acknowledged {found}\n")
+    assert capsys.readouterr().out.endswith(f"\nAda acknowledged {found} in {acks}\n")
     assert command("1.36", "1.37", **run) == 0  # type: ignore[arg-type]
     assert command("1.36", "1.38", **run) == 3  # type: ignore[arg-type]
     assert "Not read" in capsys.readouterr().out
@@ -492,7 +492,7 @@ def test_invalid_changelog_is_reported_as_unread(
     text: bytes, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "CHANGELOG-1.37.md").write_bytes(text)
-    acks = tmp_path / "acks.json"
+    acks = tmp_path / "waivers.yaml"
     assert command("1.36", "1.37", source=str(tmp_path), acks=acks) == 2
     output = capsys.readouterr().out
     assert "**Not read:** " in output

@@ -67,7 +67,7 @@ class FindingsConfig(Section, frozen=True, kw_only=True):
     owners: LocalFile = ""
     """File that maps objects to owners, and owners to notifiers. See docs/how-to/inventory.md."""
     waivers: LocalPath = ".pawl-waivers.yaml"
-    """File that lists accepted findings, each with an owner and an expiry date."""
+    """File that lists the waived findings and the acknowledged release notes."""
     corrections: LocalFile = ""
     """File with your corrections to pawl's built-in release data."""
 
