@@ -35,7 +35,7 @@ WORKERS = target_for("worker")
 @pytest.mark.parametrize(
     ("field", "value", "message"),
     [
-        ("boots", False, "Ignition failed"),
+        ("boots", False, "output/console."),
         ("installs", "1.36.0", "runs 1.36.0, not 1.36.1"),
         ("has_capacity", False, "InsufficientInstanceCapacity"),  # upgrade-manager#124
     ],

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping
 from typing import Annotated
 
@@ -11,6 +10,7 @@ import msgspec
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.names import Name, OptionalName
+from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.groups import CommandGroupConfig, GroupConfig
 from pawl.core.ports.groups import LeaseCheck
 from pawl.infra.group_cache import GroupCache
@@ -83,7 +83,7 @@ class CommandDriver:
             listing = msgspec.json.decode(text, type=_Listing)
         except msgspec.DecodeError as error:
             raise StepFailed(
-                f"the output of `{shlex.join(self._config.list)}` is invalid: {error}. The format "
+                f"the output of `{format_command(self._config.list)}` is invalid: {error}. The format "
                 "is described in docs/how-to/group-commands.md."
             ) from error
         return Group(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -12,6 +11,7 @@ import anyio
 
 from pawl.core.adapters.files import write_atomic
 from pawl.core.model.errors import PawlError, StepFailed, Unreachable
+from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.infra.processes import DetachedRunner, capture
 
@@ -43,7 +43,9 @@ class GroupCommands:
         for name, value in values.items():
             placeholder = f"{{{name}}}"
             if any(placeholder in word for word in argv) and not _ARGUMENT.fullmatch(value):
-                raise StepFailed(f"{value!r} is not a valid {name} for `{shlex.join(command)}`.")
+                raise StepFailed(
+                    f"{value!r} is not a valid {name} for `{format_command(command)}`."
+                )
             argv = [word.replace(placeholder, value) for word in argv]
         with self._errors_as(StepFailed, argv):
             code = await self._runner.run(
@@ -72,7 +74,7 @@ class GroupCommands:
             yield
         except TimeoutError as error:
             raise kind(
-                f"`{shlex.join(argv)}` did not finish within {self._group.timeout:g} s. If it "
+                f"`{format_command(argv)}` did not finish within {self._group.timeout:g} s. If it "
                 f"needs longer, increase `timeout` for the group {self._group.name}."
             ) from error
         except OSError as error:
@@ -83,4 +85,4 @@ class GroupCommands:
 
 
 def _exit_message(argv: Sequence[str], code: int, log: Path) -> str:
-    return f"`{shlex.join(argv)}` exited with status {code}. Its output is in {log}."
+    return f"`{format_command(argv)}` exited with status {code}. Its output is in {log}."

@@ -15,6 +15,7 @@ import msgspec
 from pawl.core.adapters.store import entries
 from pawl.core.model.events import AnyEvent, E, Evidence, of_type
 from pawl.core.model.plan import Plan
+from pawl.core.model.redaction import redact_messages
 from pawl.core.ports.journal import PREPARATION
 from pawl.postgres.database import Database, advisory_lock_key
 
@@ -38,7 +39,7 @@ class PostgresJournal:
             event.run,
             event.at,
             uuid4(),
-            msgspec.json.encode(event).decode(),
+            msgspec.json.encode(redact_messages(event)).decode(),
         )
 
     def events(self, run: str) -> tuple[AnyEvent, ...]:

@@ -16,6 +16,9 @@ class SimHooks(SimPort):
         super().__init__(process)
         self._hosts = hosts
 
+    def save_output(self, name: str, output: str) -> str:
+        return f"its output is in output/{name}.log"
+
     async def run(
         self, hook: HookConfig, host: str, variables: Mapping[str, str], timeout: float, epoch: int
     ) -> str | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pawl.core.model.events import AnyEvent, E, Evidence, of_type
 from pawl.core.model.plan import Plan
+from pawl.core.model.redaction import redact_messages
 from pawl.core.ports.journal import PREPARATION
 
 
@@ -16,7 +17,7 @@ class MemoryJournal:
         self._plans: dict[str, Plan] = {}
 
     def append(self, event: AnyEvent) -> None:
-        self.entries.append(event)
+        self.entries.append(redact_messages(event))
 
     def events(self, run: str) -> tuple[AnyEvent, ...]:
         return tuple(e for e in self.entries if e.run == run)

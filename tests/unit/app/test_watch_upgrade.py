@@ -103,10 +103,10 @@ def test_report_shows_node_and_version_changes() -> None:
 @pytest.mark.parametrize(
     ("words", "expected"),
     [
-        ("kubeadm join --token abc.def --certificate-key 99 h:6443", "--token ... --certificate-"),
-        ("deploy -e db_password=hunter2 up.yml", "deploy -e db_password=... up.yml"),
-        ("deploy --api-token=hunter2", "deploy --api-token=..."),
-        ("deploy https://ana:hunter2@example.com/x", "deploy https://...@example.com/x"),
+        ("kubeadm join --token abc.def --certificate-key 99 h:6443", "--token '[redacted]' --c"),
+        ("deploy -e db_password=hunter2 up.yml", "deploy -e 'db_password=[redacted]' up.yml"),
+        ("deploy --api-token=hunter2", "--api-token=[redacted]"),
+        ("deploy https://ana:hunter2@example.com/x", "https://[redacted]@example.com/x"),
         ("kops rolling-update cluster -y --name a=b:c", "cluster -y --name a=b:c"),
     ],
 )

@@ -3,7 +3,6 @@ the `AddOns` interface."""
 
 from __future__ import annotations
 
-import shlex
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +14,7 @@ from pawl.core.adapters.kube.rollouts import as_add_on
 from pawl.core.adapters.packs import commands
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts.workloads import AddOn, Images
+from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.add_ons import AddOnConfig, with_version
 
 
@@ -56,9 +56,9 @@ class LiveAddOns:
     async def install(self, add_on: AddOnConfig, version: str, *, dry_run: bool = False) -> None:
         argv = (*with_version(add_on.install, version), *(add_on.dry_run if dry_run else ()))
         result = await commands.run(argv, self._directory, self._environment, add_on.timeout)
-        write_atomic(self._log, f"$ {shlex.join(argv)}\n{result.output}\n".encode())
+        write_atomic(self._log, f"$ {format_command(argv)}\n{result.output}\n".encode())
         if result.code != 0:
             reason = result.error or f"it exited with status {result.code}"
             raise StepFailed(
-                f"`{shlex.join(argv)}` failed: {reason}. Its output is in {self._log}."
+                f"`{format_command(argv)}` failed: {reason}. Its output is in {self._log}."
             )

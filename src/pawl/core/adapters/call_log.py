@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 import logging
-import shlex
 import subprocess
 import sys
 import time
@@ -18,7 +17,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
 
-from pawl.core.model.redaction import redact, redact_arguments
+from pawl.core.model.redaction import format_command, redact
 from pawl.core.model.text import single_line
 
 CHANGE = logging.INFO
@@ -109,7 +108,7 @@ def describe_command(argv: Sequence[object], stdin: object = "", level: int = CH
 @lru_cache(maxsize=1024)
 def _command_line(words: tuple[str, ...]) -> str:
     """Return the redacted command on one line. Cached because polls repeat the same command."""
-    return single_line(shlex.join(redact_arguments(words)))
+    return single_line(format_command(words))
 
 
 @lru_cache(maxsize=256)

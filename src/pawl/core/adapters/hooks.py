@@ -30,6 +30,9 @@ class LiveHooks:
         self._hosts, self._directory, self._kubeconfig = hosts, directory, kubeconfig
         self._state = state
 
+    def save_output(self, name: str, output: str) -> str:
+        return save_output(self._state, name, output)
+
     async def run(
         self, hook: HookConfig, host: str, variables: Mapping[str, str], timeout: float, epoch: int
     ) -> str | None:

@@ -15,6 +15,7 @@ from pawl.core.model import run_state
 from pawl.core.model.errors import NEXT_ACTION, ArtifactError, StepFailed, Unreachable
 from pawl.core.model.events import RollbackAdvice, RunEnded
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.redaction import redact_messages
 from pawl.core.model.run_state import RunState
 from pawl.core.planning.rollback import paths
 
@@ -64,7 +65,7 @@ class RunFinalizer:
             self._record.append(expired_approvals(digest, self._record.stamp()["at"]))
         ended = RunEnded(outcome=outcome, why=why, **self._record.stamp())
         self._record.append(ended)
-        return ended
+        return redact_messages(ended)
 
     async def _restore_groups(self) -> list[str]:
         """Restore the settings of the machine groups. A failure is returned as a message."""

@@ -13,6 +13,7 @@ from pawl.core.model.events import (
     StepFailed,
     Waiting,
 )
+from pawl.core.model.redaction import redact_messages
 from pawl.core.model.run_state import RunState
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.journal import Journal, Stamp
@@ -71,7 +72,7 @@ class RunJournal:
             self._waits.pop(event.step, None)  # so that `pawl runs` shows the next wait again
         if not self.lost:
             self._journal.append(event)
-        self.listener.event(event)
+        self.listener.event(redact_messages(event))
 
     def waiting(self, step: str, why: str, *, unhealthy: bool = False, approval: str = "") -> None:
         """Show why a step waits, and journal it if the reason has changed."""

@@ -23,6 +23,7 @@ from pawl.core.model.findings import Finding
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.names import Name, OptionalName, OptionalVersion
 from pawl.core.model.planned_change import PlannedChange
+from pawl.core.model.redaction import redact_messages
 from pawl.core.model.release_notes import EvaluatedNote
 from pawl.core.model.rollout import PoolConcurrency, Slot
 from pawl.core.model.settings.hooks import HookConfig, RebootPolicy
@@ -312,14 +313,16 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         return bool(self.steps) and self.steps[0].id.startswith("rollback/")
 
     def with_digest(self) -> Plan:
-        """Return the plan with its digest filled in.
+        """Return the plan with its messages redacted and its digest filled in.
 
         Numbers are converted to their declared types first (1 becomes 1.0), so that the digest
         survives a round trip through JSON. Invalid values are left for `decode` to reject.
         """
-        plan = self
+        described = ("findings", "skipped_checks", "steps")
+        redacted = {name: redact_messages(getattr(self, name)) for name in described}
+        plan = msgspec.structs.replace(self, **redacted)
         with suppress(msgspec.ValidationError):
-            plan = msgspec.json.decode(msgspec.json.encode(self), type=Plan)
+            plan = msgspec.json.decode(msgspec.json.encode(plan), type=Plan)
         return msgspec.structs.replace(plan, digest=digest_of(plan))
 
 

@@ -1,4 +1,7 @@
-"""Remove credentials from text before it is written to a log, the journal or a support bundle.
+"""Remove credentials from text before it is written to a log, a plan, the journal or a bundle.
+
+Journals and plans apply `redact_messages` to everything that they store, and reports and runbooks
+are derived from them.
 
 Redaction is the second line of defense. The first is that pawl never logs request bodies, file
 contents, environments or the standard output of a command.
@@ -7,13 +10,34 @@ contents, environments or the standard output of a command.
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterable
+from functools import lru_cache
+from typing import Any, TypeVar, cast
+
+import msgspec
+
+T = TypeVar("T")
 
 REDACTED = "[redacted]"
+_MESSAGE_FIELDS = {
+    *("why", "note", "text", "error", "errors", "failed", "not_run", "problem"),
+    *("message", "remedy", "summary", "traceback"),
+}
+"""The fields of events and plans that contain text for people. Other fields must stay exact."""
 
+_SECRET_WORD = (
+    r"token|passw(?:or)?d|passphrase|_pass\b|secret|credential|authorization|cookie|dsn"
+    r"|(?:api|auth|access|private|certificate|routing|license|secret)[-_]?key"
+    r"|(?:key|certificate)[-_]data"
+)
+_NAME_IN_MESSAGE = (
+    rf"(?i:{_SECRET_WORD})(?!=(?:true|false)\b|:? (?:[A-Z]?[a-z]+|\d{{1,4}})(?:[ .,;:)]|$))"
+)
+"""Messages name objects, flags and feature gates, such as `--ask-sudo-password` or
+`external-secrets`. There, a name must end with the word, and its value must not be a plain word."""
 _SECRET_NAME = (
-    r"(?i:(?:token|passw(?:or)?d|passphrase|secret|credential|authorization|cookie|dsn"
-    r"|(?:api|access|private|certificate|routing|license)[-_]?key|(?:key|certificate)[-_]data)"
+    rf"(?i:(?:{_SECRET_WORD})"
     r"[\w.-]{0,40}+"
     # These name the location of a secret or a property of it, not the secret itself.
     r"(?<!file)(?<!path)(?<!dir)(?<!_env)(?<!mode)(?<!name)(?<!ttl)(?<!webhook))"
@@ -23,31 +47,36 @@ _QUOTE = r'\\{0,7}"'  # JSON may be quoted up to three times
 _SCHEME = r"(?:(?i:bearer|basic|token) +)?"
 _PRIVATE_KEY = r"-----BEGIN [A-Z ]*PRIVATE KEY[A-Z ]*-----(?s:.*?)(?:-----END [A-Z ]*-----|\Z)"
 
-_PATTERNS = tuple(
-    re.compile(pattern)
-    for pattern in (
+
+def _patterns(name: str) -> tuple[re.Pattern[str], ...]:
+    """Return the patterns of secrets. `name` matches the names whose values are secret."""
+    patterns = (
         # The first group of each pattern is kept; the rest of the match is replaced.
         rf"(){_PRIVATE_KEY}",
         r"""((?:"|\b)(?:data|stringData)\\?"?: ?)(?:\{[^}]*\}?|map\[[^\]]*\]?)""",  # Secret bodies
         r"(?m)(^(?P<indent> *)(?:data|stringData):)(?:\n(?P=indent) +.*)+",
+        r"(?i)(\bAuthorization: *)[\w-]+ +[^\s\"'`]+",  # any scheme
         # When a container does not start, the kubelet logs its whole spec, as Go or as JSON.
         r"(\bEnvVar\{Name:[^,\s]{0,253},Value:)(?!,ValueFrom:).+?(?=,ValueFrom:|(?m:$))",
-        rf"""({_SECRET_NAME}{_QUOTE}, ?{_QUOTE}value{_QUOTE}: ?{_QUOTE})"""
+        rf"""({name}{_QUOTE}, ?{_QUOTE}value{_QUOTE}: ?{_QUOTE})"""
         rf""".+?(?={_QUOTE}[,}}]|(?m:$))""",
-        rf"""({_SECRET_NAME}\\?["']?[ \t]*[=:][ \t]*){_SCHEME}{_VALUE}""",
-        rf"((?<![\w-])--[\w-]{{0,40}}?{_SECRET_NAME} +)(?!-){_VALUE}",
+        rf"""({name}\\?["']?[ \t]*[=:][ \t]*){_SCHEME}{_VALUE}""",
+        rf"((?<![\w-])--[\w-]{{0,40}}?{name} +)(?!-){_VALUE}",
         r"((?<![\w-])(?:-u ?|--user[= ])[\"']?[\w.@-]{1,100}:)[^\s\"']+",  # curl and etcdctl
         r"(\bBearer +)[\w.~+/=-]+",
+        r"()(?<=://)[^\s/?#:]*+:\S{0,300}(?=@)",  # a password may contain "/" and "@"
         r"()(?<=://)[^\s/@]++(?=@)",
-        r"()(?<=://)[^\s/?#:]*+:\S{0,300}(?=@)",  # a password may contain slashes
         r"(?i)([?&](?:sig|key|code|[\w-]{0,20}signature)=)[^&\s]+",
-        # The path of a webhook URL is its credential. Paths of the Kubernetes API are not.
-        r"(?i)(https?://(?=\S{0,200}?hook)[^\s/]+/)(?!api/v1/|apis/)[^\s\"'`]+",
+        # The path of a webhook URL is its credential. Paths of the Kubernetes API or docs are not.
+        r"(?i)(https?://(?=\S{0,200}?hook)(?!docs\.)[^\s/]+/)(?!api/v1/|apis/|docs/)[^\s\"'`]+",
         r"()(?<![\w-])eyJ[\w-]{8,}+\.[\w.-]+",  # JSON Web Tokens, such as those of service accounts
         r"()\b[a-z0-9]{6}\.(?=[a-z]*\d)[a-z0-9]{16}\b",  # kubeadm bootstrap tokens
         r"()\b(?:gh[pousr]_|github_pat_|glpat-|xox[a-z]-|hvs\.|AKIA|ASIA)[\w-]{12,}",
     )
-)
+    return tuple(map(re.compile, patterns))
+
+
+_PATTERNS, _MESSAGE_PATTERNS = _patterns(_SECRET_NAME), _patterns(_NAME_IN_MESSAGE)
 _BASE64 = re.compile(r"[A-Za-z0-9+/]{60,}={0,2}")
 _IS_SECRET_NAME = re.compile(rf"{_SECRET_NAME}\Z")
 _ASSIGNMENT = re.compile(rf"(?s)({_SECRET_NAME}=).+")
@@ -58,6 +87,41 @@ def redact(text: str) -> str:
     for pattern in _PATTERNS:
         text = pattern.sub(rf"\1{REDACTED}", text)
     return _BASE64.sub(_redact_encoded, text)
+
+
+@lru_cache(maxsize=1024)
+def _redact_message(text: str) -> str:
+    for pattern in _MESSAGE_PATTERNS:
+        text = pattern.sub(rf"\1{REDACTED}", text)
+    return text
+
+
+def redact_messages(record: T) -> T:
+    """Return an event or a part of a plan with its messages redacted, at any depth."""
+    return cast(T, _redact_fields(record, is_message=False))
+
+
+def _redact_fields(value: Any, *, is_message: bool) -> Any:
+    if isinstance(value, str):
+        return _redact_message(value) if is_message else value
+    if type(value) is tuple:
+        return tuple(_redact_fields(item, is_message=is_message) for item in value)
+    if isinstance(value, dict):
+        return {key: _redact_fields(item, is_message=is_message) for key, item in value.items()}
+    if not isinstance(value, msgspec.Struct):
+        return value
+    changes = {
+        name: new
+        for name in value.__struct_fields__
+        if (old := getattr(value, name))
+        if (new := _redact_fields(old, is_message=name in _MESSAGE_FIELDS)) != old
+    }
+    return msgspec.structs.replace(value, **changes) if changes else value
+
+
+def format_command(arguments: Iterable[str]) -> str:
+    """Return a command line for display, quoted for a shell and without its secrets."""
+    return shlex.join(redact_arguments(arguments))
 
 
 def _redact_encoded(match: re.Match[str]) -> str:

@@ -6,7 +6,6 @@ in pawl.yaml are upgraded at the start of the plan, after the last node, or in e
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Collection
 from typing import Literal
 
@@ -14,6 +13,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.actions import InstallAddOn, SetAddOnImages, Soak, UpgradeAddOns
 from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS, name_of, release_of, workers
+from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.add_ons import AddOnConfig, with_version
 from pawl.core.model.version import Version
 from pawl.core.planning.draft import Draft
@@ -140,7 +140,7 @@ def _install(draft: Draft, action: InstallAddOn) -> None:
         if isinstance(step.action, InstallAddOn) and step.action.workload == action.workload:
             superseded = replace(step.action, later=(*step.action.later, action.new))
             draft.steps[index] = replace(step, action=superseded)
-    command = shlex.join(with_version(action.install, action.new))
+    command = format_command(with_version(action.install, action.new))
     dry_runs = "" if action.is_rollback else f", after dry runs with {action.old} and {action.new}"
     draft.add(
         f"{_step_id_prefix(action)}/install",

@@ -8,7 +8,6 @@ the replacement of etcd members, which follows the same rules as their upgrade i
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Sequence
 
 from pawl.core.model.actions import (
@@ -22,6 +21,7 @@ from pawl.core.model.actions.maintenance import NO_MAINTENANCE
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine
+from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.add_ons import with_version
 from pawl.core.model.version import Version, keeps_newer_patch
 from pawl.core.planning import maintenance
@@ -131,7 +131,7 @@ def publish(draft: Draft, group: Group, target: Version, source: str = "") -> No
     draft.add(
         f"{_prefix(group, target)}/publish",
         action,
-        why=f"Runs this command on the runner: {shlex.join(with_version(command, str(target)))}"
+        why=f"Runs this command on the runner: {format_command(with_version(command, str(target)))}"
         if command
         else f"Pauses until you have updated the template of group {group.name} to {target}.",
         risk="Every machine that the group launches from now on uses this template.",

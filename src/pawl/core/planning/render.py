@@ -6,7 +6,6 @@ There are three levels of detail: `summary` (a few lines), `table` (one line per
 
 from __future__ import annotations
 
-import shlex
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import chain, groupby
@@ -28,6 +27,7 @@ from pawl.core.model.findings import Finding
 from pawl.core.model.packages import package_files
 from pawl.core.model.plan import API_CLIENTS, Phase, Plan, Step
 from pawl.core.model.plural import abbreviate, counted
+from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.similar_findings import merge_similar
 from pawl.core.model.text import single_line
@@ -342,7 +342,7 @@ def maintenance(plan: Plan) -> list[str]:
     runs = Counter(name for w in work for name in w.hooks)
     lines = [
         f"{h.when} hook {h.name} ({counted(runs[h.name], 'time')}, on the {h.run_on}): "
-        f"{single_line(shlex.join(h.command))}"
+        f"{single_line(format_command(h.command))}"
         for h in plan.hooks
     ]
     reboots = Counter(w.reboot for w in work if w.reboot != "never")

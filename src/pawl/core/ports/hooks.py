@@ -9,6 +9,11 @@ from pawl.core.model.settings.hooks import HookConfig
 
 
 class Hooks(Protocol):
+    def save_output(self, name: str, output: str) -> str:
+        """Write output that can contain secrets to a private file, and return a clause such as
+        "its output is in PATH". `name` may be untrusted."""
+        ...
+
     async def run(
         self, hook: HookConfig, host: str, variables: Mapping[str, str], timeout: float, epoch: int
     ) -> str | None:

@@ -6,17 +6,15 @@ polling interval. This module performs no I/O.
 
 from __future__ import annotations
 
-import re
-import shlex
 from collections.abc import Callable, Sequence
 
 import msgspec
 
-from pawl.core.model.errors import PASSWORD
 from pawl.core.model.events import AnyEvent, StepDone, StepStarted
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.plan import Plan, Source, Target
 from pawl.core.model.probe_records import Interval
+from pawl.core.model.redaction import format_command
 from pawl.core.model.verification import MetricEvaluation
 from pawl.core.report.applications import RunOutages
 from pawl.core.report.disconnections import with_disconnections
@@ -31,11 +29,6 @@ _NO_PLAN = Plan(
     cluster="", target=Target(), source=Source(taken_at=0.0, fingerprint="", versions={})
 )
 """A plan that announces no downtime."""
-_SECRET = re.compile(
-    r"""(.*?(?:token|secret|passw|passphrase|credential|api.?key|certificate-key)[^=:]*)([=:]?)""",
-    re.I | re.S,
-)
-"""Matches a command-line argument that names a secret, up to the start of the value."""
 
 
 class ExternalCommand(msgspec.Struct, frozen=True, kw_only=True):
@@ -52,13 +45,7 @@ class ExternalCommand(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def redacted_command_line(self) -> str:
         """The shell-quoted command with secrets redacted, because reports are often shared."""
-        redacted, redact_next = list[str](), False
-        for word in self.argv:
-            name = _SECRET.match(word)
-            safe_word = name[0] + "..." if name and name[2] else PASSWORD.sub("...", word)
-            redacted.append("..." if redact_next else safe_word)
-            redact_next = bool(name and word.startswith("-") and not name[2])
-        return shlex.join(redacted)
+        return format_command(self.argv)
 
     @property
     def baseline_interval(self) -> Interval:

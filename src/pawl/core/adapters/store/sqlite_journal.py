@@ -22,6 +22,7 @@ from pawl.core.adapters.store.entries import JOURNAL_FAILURE_ADVICE, validate_di
 from pawl.core.model.errors import JournalLost
 from pawl.core.model.events import AnyEvent, E, Evidence, of_type
 from pawl.core.model.plan import Plan
+from pawl.core.model.redaction import redact_messages
 from pawl.core.ports.journal import PREPARATION
 
 SCHEMA_VERSION = 1
@@ -91,7 +92,7 @@ class SqliteJournal:
             self._check_same_file()
             self._db.execute(
                 "INSERT INTO events (run, at, body) VALUES (?, ?, ?)",
-                (event.run, event.at, msgspec.json.encode(event).decode()),
+                (event.run, event.at, msgspec.json.encode(redact_messages(event)).decode()),
             )
 
     def events(self, run: str) -> tuple[AnyEvent, ...]:

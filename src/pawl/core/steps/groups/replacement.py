@@ -132,7 +132,7 @@ class MachineReplacement:
     async def _handle_bad_machine(self, error: BadMachine) -> str:
         """Remove a failed machine if the old one still exists, and return the error message."""
         action, control = self._action, self._control
-        report = f"{error}{await successor.console_excerpt(control)}\n"
+        report = f"{error}{await successor.launch_details(self._ctx, control)}\n"
         rollback = " To return to the previous template, run `pawl rollback`."
         rollback = rollback if action.changes_version and not self._ctx.is_reverting else ""
         if control.record.surge:

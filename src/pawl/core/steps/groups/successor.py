@@ -12,7 +12,6 @@ from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import GroupRole, Machine
-from pawl.core.model.redaction import redact
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.text import single_line
 from pawl.core.model.version import release_prefix
@@ -24,7 +23,7 @@ from pawl.core.steps.groups.control import GroupControl
 from pawl.core.steps.groups.etcd_disk import DiskCheck
 from pawl.core.steps.pod_network import require_pod_network
 
-CONSOLE_LINES, CONSOLE_COLUMNS = 10, 200
+MAX_REASON_LENGTH = 500
 POLL_SECONDS = 1.0
 """The pause between polls of a driver, whose API is usually rate limited."""
 
@@ -167,8 +166,12 @@ async def check_node(ctx: Context, name: str) -> str:
     return note
 
 
-async def console_excerpt(control: GroupControl) -> str:
-    """Return the last lines of the new machine's console output for an error message, or ""."""
-    text = redact(await control.driver.console_output(control.record.successor))
-    lines = [single_line(line)[:CONSOLE_COLUMNS] for line in text.splitlines() if line.strip()]
-    return "".join(f"\n  | {line}" for line in lines[-CONSOLE_LINES:])
+async def launch_details(ctx: Context, control: GroupControl) -> str:
+    """Return a line with the reason for a failed launch or the location of the console output, or
+    "". A boot script can print secrets in any format, so its output goes only to a private file."""
+    machine = control.record.successor
+    text = await control.driver.console_output(machine)
+    if text and machine:
+        location = ctx.ports.hooks.save_output(f"console.{machine}", text)
+        return f"\nCheck the machine's console: {location}."
+    return text and f"\n  | {single_line(text)[:MAX_REASON_LENGTH]}"

@@ -1,0 +1,66 @@
+"""Secrets stay out of the journal, the plan's text and the runbook. All of them are made up."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from pawl.core.adapters.store.sqlite_journal import SqliteJournal
+from pawl.core.model.events import NetworkTested, StepFailed
+from pawl.core.model.pod_network import NodeResult
+from pawl.core.model.redaction import format_command, redact_messages
+from pawl.core.planning import render
+from pawl.core.report.runbook import render_runbook
+from support.sim.group_runs import target_for
+from support.sim.groups import grouped
+from support.sim.harness import RUN, build_plan, run_plan, virtual
+
+SECRETS = (
+    "-var=vsphere_password=madeup",
+    "REGISTRY_PASS=madeup",
+    "tailscale up --authkey tskey-madeup",
+    "Authorization: ApiKey madeup",
+    "https://user:p@madeup@example.org/",
+    '{"token": "madeup"}',
+)
+
+
+def test_journal_redacts_messages_at_any_depth(tmp_path: Path) -> None:
+    with closing(SqliteJournal(tmp_path / "journal.db")) as journal:
+        for text in SECRETS:
+            result = NodeResult(node="a", failed={"start": text})
+            journal.append(NetworkTested(at=0.0, run=RUN, results=(result,)))
+            journal.append(StepFailed(at=0.0, run=RUN, step="a", why=text))
+        assert len(journal.events(RUN)) == 2 * len(SECRETS)
+        assert "madeup" not in f"{journal.events(RUN)} {format_command(SECRETS)}"
+
+
+@pytest.mark.parametrize(
+    "why",
+    [
+        "shop/Deployment/external-secrets: 2 pods are not Ready.",
+        "workloads of Secret: forbidden.",
+        "Pass --ask-sudo-password to enter it.",
+        "Remove --service-account-max-token-expiration=24h and BoundToken=true.",
+        "See https://kubernetes.io/docs/reference/access-authn-authz/webhook/.",
+    ],
+)
+def test_ordinary_messages_are_unchanged(why: str) -> None:
+    event = StepFailed(at=0.0, run=RUN, step="token=a", why=why)
+    assert redact_messages(event) == event
+
+
+@virtual
+async def test_publish_arguments_and_console_output_are_not_shown() -> None:
+    cluster = grouped("worker")
+    group = replace(cluster.config.groups[0], publish=("publish", *SECRETS))
+    cluster.config = replace(cluster.config, groups=(group,))
+    cluster.world.groups["default"].boots = False
+    plan = build_plan(cluster, target_for("worker"))
+    assert "output/console.default-new-1.log" in (await run_plan(cluster, plan)).why
+    text = f"{render.text(plan)} {render_runbook(plan, lambda *_: '', None)}"
+    text += str(cluster.journal.events(RUN))
+    assert [word in text for word in ("vsphere", "madeup", "Ignition")] == [True, False, False]
