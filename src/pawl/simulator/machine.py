@@ -58,6 +58,7 @@ class Stopped:
     version: str
     flags: tuple[str, ...]
     grace: float | None = None
+    data_identity: str = ""
     rolls_forward: bool = False
     """Whether pawl has started the kubelet since it stopped this static pod."""
 
@@ -136,7 +137,11 @@ class SimHost:
             flags = self.flags.get(component, ())
             grace = self.grace.get(component)
             self.stopped[component] = Stopped(
-                epoch=epoch, version=version, flags=flags, grace=grace
+                epoch=epoch,
+                version=version,
+                flags=flags,
+                grace=grace,
+                data_identity=self.data_identity,
             )
 
     def revert(self, component: str) -> None:

@@ -48,7 +48,8 @@ def _start_components(world: World, host: SimHost) -> None:
             world.stop(host, "kubelet")
             world.start(host, "kubelet")
     for component, record in reversed(list(host.stopped.items())):
-        if component == "etcd" and not host.disk_has_data:
+        has_same_data = host.disk_has_data and host.data_identity == record.data_identity
+        if component == "etcd" and not has_same_data:
             continue
         if not host.units[component].up:
             if not record.rolls_forward:

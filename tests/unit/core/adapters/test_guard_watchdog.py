@@ -17,6 +17,7 @@ GUARD = str(resources.files("pawl.core.adapters.hosts").joinpath("guard.sh"))
 SYSTEMCTL = """\
 case $* in
 *UnitPath) echo "UnitPath=/etc/systemd/system.control $HOME/etc/systemd/system /run" ;;
+*MainPID*) cat "$HOME/pid" || : ;;
 is-active*) cat "$HOME/state" ;;
 start*) echo active >"$HOME/state" ;;
 stop*) echo inactive >"$HOME/state" ;;
@@ -138,3 +139,29 @@ def test_unit_is_rolled_back_unless_the_new_version_has_started(
     host.watch()
     assert (directory / "current").readlink().name == version
     assert (host.at / "state").read_text() == "active\n"
+
+
+@pytest.mark.parametrize("layout", ["pod", "subdirectory", "member mount", "unit", "crashed unit"])
+def test_member_is_started_only_on_its_own_disk(host: Host, layout: str) -> None:
+    """A disk that fails to mount can expose an older copy below its mount point."""
+    data, unmounted, state = host.at / "data", host.at / "unmounted", host.at / "state"
+    (data / "member/snap").mkdir()
+    with (data / "member/snap/db").open("wb"):
+        if "unit" in layout:
+            for pid in (os.getpid(), 0) if layout == "crashed unit" else (os.getpid(),):
+                (host.at / "pid").write_text(f"MainPID={pid}")
+                assert host.guard("stop", "etcd", "etcd.service", "", "old", "", "") == 0
+        else:
+            volume = {"subdirectory": host.at, "member mount": data / "member"}.get(layout, data)
+            host.manifest.write_text(f'{{"hostPath": {{"path": "{volume}"}}}}')
+            host.stop_pod()
+
+    def is_started() -> bool:
+        return state.read_text() == "active\n" if "unit" in layout else host.manifest.exists()
+
+    data.rename(unmounted)
+    (data / "member/snap").mkdir(parents=True)
+    assert (host.guard("expire", host.renewal(), 999), is_started()) == (74, False)
+    data.rename(host.at / "stale")
+    unmounted.rename(data)
+    assert (host.guard("expire", host.renewal(), 999), is_started()) == (0, True)

@@ -409,6 +409,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H060", B, host("worker-1", boot_problems=(MASKED,)), TARGET),
     ("H061", B, host("worker-1", awaits_reboot=None), Target(reboot="if-required")),
     ("H061", W, host("worker-1", awaits_reboot=None), replace(TARGET, reboot="if-required")),
+    ("H062", W, host("cp-1", can_run_watchdog=False), TARGET),
     ("E040", B, host("etcd-1", has_v2_data=True), TARGET),
     ("E041", B, cluster_with(unread=(Unread(source="etcd", why="", cause="etcd-auth"),)), TARGET),
     ("H015", W, host("worker-1", awaits_reboot=True), TARGET),

@@ -39,6 +39,7 @@ for tool in base64 find flock grep sed sha256sum stat timeout; do
 done
 [ -n "${cri_client-}" ] || emit missing-tool crictl # see crictl.sh
 [ ! -S "${containerd_socket-}" ] || [ -n "${other_runtime-}" ] || command -v ctr >/dev/null || emit missing-tool ctr
+[ -w /etc/systemd/system ] || emit watchdog no
 
 first_line machine-id /etc/machine-id ''
 first_line boot-id /proc/sys/kernel/random/boot_id ''

@@ -258,12 +258,33 @@ start() {
 	rm -rf -- "${stopped:?}/$1" "$epoch_file.dependents.$1"
 }
 
+# record_data: record the identity of each etcd directory on stdin. It is the inode and birth time, as in facts.sh.
+record_data() {
+	while IFS= read -r data; do [ ! -d "$data" ] || stat -L -c '%i.%W %n' -- "$data"; done >"$stopped/etcd/data"
+}
+
+require_same_data() {
+	[ ! -e "$stopped/etcd/data" ] || while read -r identity data; do
+		[ "$(stat -L -c %i.%W -- "$data")" = "$identity" ] ||
+			fail 74 "$data is missing or on another disk, and starting an etcd member without its Raft log is unsafe"
+	done <"$stopped/etcd/data"
+}
+
+# unit_data UNIT: print the data directories that etcd has open or, if it is down, had open at its previous stop.
+unit_data() {
+	pid=$(systemctl show -p MainPID -- "$1")
+	open=$(find "/proc/${pid#*=}/fd" -printf '%l\n' 2>/dev/null | sed -n 's,/snap/db$,,p; s,/[^/]*\.wal$,,p')
+	[ -z "$open" ] || printf '%s\n' "$open" >"$epoch_file.data"
+	cat -- "$epoch_file.data" 2>/dev/null
+}
+
 # record_unit COMPONENT UNIT DIRECTORY VERSION FLAGS_FILE PLACE: record the version, flags and SHA-256 list (stdin) for `recover`.
 record_unit() {
 	mkdir -p -- "$stopped/$1"
 	cat >"$stopped/$1/checksums"
 	printf '%s\n' "$epoch" "$boot" "$3" "$4" "$5" "$2" "$6" >"$stopped/$1/record"
 	save_flags "$1" "$5"
+	[ "$1" != etcd ] || unit_data "$2" | record_data
 	[ "$1" != kubelet ] || find "$stopped/$1" -exec sync -- {} + # the only unit whose record is used after a reboot
 	arm
 }
@@ -359,9 +380,7 @@ recover_unattended() {
 	{ read -r _ && read -r since && read -r _ && read -r version && read -r manifest && read -r unit; } \
 		<"$stopped/$1/record" || since='' unit=''
 	if [ -e "$stopped/$1/before.yaml" ]; then
-		[ ! -e "$stopped/$1/data" ] || [ -e "$manifest" ] || while IFS= read -r data; do
-			[ -d "$data" ] || fail 74 "$data is missing, and starting an etcd member without its Raft log is unsafe"
-		done <"$stopped/$1/data"
+		[ "$1" != etcd ] || [ -e "$manifest" ] || require_same_data
 		if [ -e "$stopped/$1/forward" ]; then start_pod "$1" "$manifest" pod; else start_pod "$1" "$manifest" before; fi
 		[ "$1" != etcd ] || sleep 5 # an API server without etcd would make the kubelet hang
 	elif [ "$1" = kubelet ] && [ -n "$unit" ] && { has_stopped_pods || [ -e "$stopped/$1/running" ]; }; then
@@ -370,6 +389,7 @@ recover_unattended() {
 		"/proc/${pid#*=}/exe" --version 2>/dev/null | grep -qwF -- "v$version" || systemctl stop -- "$unit"
 		recover "$1" "$unit"
 	elif [ "$since" = "$boot" ] && ! systemctl is-active -- "$unit" | grep -q '^activ'; then
+		case $1 in etcd | kube-apiserver) require_same_data ;; esac # an API server's unit can start etcd's
 		recover "$1" "$unit"
 	else
 		rm -rf -- "${stopped:?}/$1"
@@ -594,9 +614,11 @@ stop-pod) # COMPONENT MANIFEST VERSION: remove a static pod's manifest, so that 
 		cp --preserve=all -- "$stopped/$1/pod.yaml" "$stopped/$1/before.yaml"
 		[ -z "$3" ] || printf '%s\n' "$epoch" "$boot" '' "$3" "$2" '' >"$stopped/$1/record"
 		rm -f -- "$stopped/$1/forward"
-		[ "$1" != etcd ] || sed -n 's/^ *path: *//p' "$2" | tr -d "\"'" | while IFS= read -r volume; do
-			[ ! -d "$volume/member" ] || printf '%s\n' "$volume/member"
-		done >"$stopped/$1/data"
+		[ "$1" != etcd ] || tr -d "\"'\r" <"$2" | grep -o 'path: *[^,}#]*' | while IFS=': ' read -r _ volume; do
+			for data in "$volume/member" "$volume"/*/member "$volume/snap/db" "$volume"/*.wal; do
+				[ ! -e "$data" ] || printf '%s\n' "$data"
+			done
+		done | sed 's,/snap/db$,,; s,/[^/]*\.wal$,,' | record_data
 		flush "$stopped/$1"/*
 		[ -z "$3" ] || arm
 		rm -f -- "$2"

@@ -344,6 +344,7 @@ def _parse_lines(
         ),
         disk_free=disk_free,
         etcd_data=single.get("etcd-data"),
+        can_run_watchdog=single.get("watchdog") != "no",
         missing_tools=tuple(missing_tools),
         clock_offset=_offset(clock, before, after),
         cgroup_version=_parse_int(single.get("cgroup", "")),

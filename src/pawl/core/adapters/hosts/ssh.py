@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import logging
 import math
 import posixpath
 import re
@@ -161,6 +162,10 @@ class SshHosts:
         if result.code in (2, 127) and self._guard in result.err:  # the guard script is missing
             await self._install(host)
             result = await self.connections.run(host, argv, timeout=deadline, stdin=stdin)
+        if "cannot start pawl-watchdog" in result.err:
+            logging.getLogger("pawl.ssh").warning(
+                "%s cannot start the watchdog, so its components stay stopped if pawl dies.", host
+            )
         if result.code == EXIT_LATE:
             self._extended_ttl[host] = min(2 * ttl, MAX_TTL_FACTOR * self._timeouts.check_ttl)
         return self._output_or_raise(host, verb, result)

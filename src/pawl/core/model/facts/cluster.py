@@ -321,6 +321,7 @@ class Host(Fact, frozen=True, kw_only=True):
         boot_id: An ID that changes with each boot.
         epoch: The highest fencing epoch that the host has accepted.
         installed: The components on the host.
+        can_run_watchdog: Whether /etc/systemd/system is writable.
         etcd_data: Identifies etcd's data disk by the inode and creation time of its data. It is ""
             if the disk has no data, and None if the host is not an etcd member.
         api_server_urls: The API server URL in the kubeconfig of the kubelet and of each controller.
@@ -351,6 +352,7 @@ class Host(Fact, frozen=True, kw_only=True):
     installed: tuple[Installed, ...] = ()
     disk_free: dict[str, int] = {}
     etcd_data: str | None = None
+    can_run_watchdog: bool = True
     api_server_urls: dict[str, str] = {}
     manifests: dict[str, tuple[str, ...]] = {}
     missing: dict[str, str] = {}

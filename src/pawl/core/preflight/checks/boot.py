@@ -119,3 +119,16 @@ def _findings(
                 _REMEDIES[problem.kind],
                 warn=problem.warning or not (reboots or restarts),
             )
+
+
+@check(H062="a host cannot run the watchdog")
+def watchdog(facts: Facts) -> Iterator[Finding]:
+    for host in (h for h in facts.state.hosts if not h.can_run_watchdog):
+        yield finding(
+            "H062",
+            Subject("host", host.name),
+            "cannot run pawl's watchdog, because /etc/systemd/system is not writable. If pawl "
+            "dies, a stopped component stays down until the next `pawl run`.",
+            "Make the directory writable, or attend the run.",
+            warn=True,
+        )
