@@ -9,7 +9,9 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.packs import OutcomeRecorder, record_outcomes
+from pawl.app.execution import execute_plan
+from pawl.app.packs import OutcomeRecorder, record_outcomes, require_approved_faults
+from pawl.app.plan import Goal, plan_with_state
 from pawl.app.rollback_paths import RollbackOptions, find_rollback_options, plan_node_rollback
 from pawl.core.engine.effects import Effect, EffectHook, NoHook
 from pawl.core.engine.run_journal import read_run_state
@@ -35,11 +37,14 @@ from pawl.core.model.settings.policy import (
 )
 from pawl.core.model.verification import MetricResult, Outcome
 from pawl.core.report import html, markdown, report
+from pawl.core.report.runbook import render_runbook
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.evaluation import evaluate_checks
+from pawl.core.verify.analysis.pack import Check, CommandResult, Pack
 from pawl.core.verify.analysis.series import MetricComparison
 from pawl.core.verify.checks.collector import MetricsCollector
 from pawl.core.verify.checks.monitor import MetricCheckSetup
+from pawl.core.verify.checks.pack_runner import PackRunner
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.journal import MemoryJournal
 from support.groups import replacing
@@ -392,3 +397,20 @@ async def test_pack_check_that_can_no_longer_run_pauses_the_run(has_passed: bool
     record_outcomes(session, RUN, [passed] * has_passed)
     OutcomeRecorder(session, RUN).record(replace(passed, phase="during", verdict="error"))
     assert any(isinstance(e, Paused) for e in cluster.journal.events(RUN)) == has_passed
+
+
+@virtual
+async def test_run_injects_only_the_faults_that_its_plan_shows() -> None:
+    async def succeed(_: Check) -> CommandResult:
+        return CommandResult(code=0, seconds=0.0)
+
+    pack = Pack(pack="shop", checks=(Check(name="kill", chaos_mesh="kill.yaml"),))
+    runner = PackRunner(pack=pack, commands=succeed, manifests={"kill": "one pod"})
+    session = SimCluster().session()
+    session.pack_runners = (runner,)
+    plan, _ = await plan_with_state(session, Goal(kubernetes="1.36.1"))
+    assert "after the run: one pod" in render_runbook(plan, lambda *_: "", None)
+    require_approved_faults(session, plan)
+    session.pack_runners = (replace(runner, manifests={"kill": "all pods"}),)
+    with pytest.raises(Refused, match="check shop/kill injects a fault that the plan lacks"):
+        await execute_plan(session, plan, RUN, run_packs=True)

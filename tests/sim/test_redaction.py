@@ -31,7 +31,7 @@ SECRETS = (
 def test_journal_redacts_messages_at_any_depth(tmp_path: Path) -> None:
     with closing(SqliteJournal(tmp_path / "journal.db")) as journal:
         for text in SECRETS:
-            result = NodeResult(node="a", failed={"start": text})
+            result = NodeResult(node="a", not_run=text, failed={"start": text})
             journal.append(NetworkTested(at=0.0, run=RUN, results=(result,)))
             journal.append(StepFailed(at=0.0, run=RUN, step="a", why=text))
         assert len(journal.events(RUN)) == 2 * len(SECRETS)

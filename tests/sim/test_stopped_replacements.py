@@ -64,3 +64,14 @@ async def test_maximum_size_that_an_operator_raises_during_the_run_is_kept() -> 
         cluster, plan, hook=At("after", "delete-node", lambda: setattr(asg, "max_size", 50))
     )
     assert asg.max_size == 50
+
+
+@virtual
+async def test_publish_command_that_deletes_a_machine_of_another_group_stops_the_run() -> None:
+    cluster = grouped()
+    world, plan = cluster.world, build_plan(cluster, target_for("worker"))
+    hook = At(
+        "after", "publish", lambda: world.groups["etcd"].terminate(world, "etcd-3", shrink=False)
+    )
+    ended = await run_plan(cluster, plan, hook=hook)
+    assert (ended.outcome, "other groups lost etcd/" in ended.why) == ("failed", True), ended.why

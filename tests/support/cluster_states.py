@@ -170,7 +170,7 @@ def config(state: ClusterState, *, policy: PolicyConfig | None = None) -> Config
         api=ApiConfig(endpoint="https://198.18.0.100:6443", kubeconfig="kubeconfig"),
         load_balancer=LoadBalancerConfig(host="lb") if state.balancer else None,
         groups=tuple(
-            GroupConfig(name=g.name, role=g.role, asg=g.name, publish=("publish",))
+            GroupConfig(name=g.name, role=g.role, asg=g.name, publish=("terraform", "apply"))
             for g in state.groups
         ),
         backup=BackupConfig(directory="backups"),

@@ -69,13 +69,14 @@ async def execute_plan(
     if plan.origin is not None and not aborting:
         check_free(cluster.lock)
         abort_upgrade_run(cluster, plan.origin.run, by="pawl")
-    if run_packs:
+    if run_packs and not aborting:
+        packs.require_approved_faults(cluster, plan)
         await packs.require_pre_run_checks(cluster, run, progress.on_message)
 
     async def execute(runner: Runner, group: TaskGroup) -> RunEnded:
         progress.on_start(plan, frozenset(read_run_state(cluster.journal, run).done))
         recorder = packs.OutcomeRecorder(cluster, run)
-        for pack_runner in cluster.pack_runners if run_packs else ():
+        for pack_runner in cluster.pack_runners if run_packs and not aborting else ():
             group.start_soon(pack_runner.repeat, recorder.record, cluster.clock.sleep)
         return await runner.run()
 

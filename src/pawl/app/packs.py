@@ -8,8 +8,9 @@ a pass: it blocks the run beforehand, and pauses it if the check has passed befo
 
 from __future__ import annotations
 
+import hashlib
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 import anyio
@@ -20,8 +21,38 @@ from pawl.core.adapters.command_output import save_output
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import PackResults, Paused, of_type
+from pawl.core.model.findings import Finding, finding
+from pawl.core.model.plan import Plan
+from pawl.core.model.redaction import redact_messages
 from pawl.core.model.verification import Outcome, Phase
 from pawl.core.verify.analysis.pack import worst
+
+
+def fault_findings(cluster: Cluster) -> Iterator[Finding]:
+    """Yield a plan warning for each chaos experiment. Its UID is the checksum of the definition."""
+    for runner in cluster.pack_runners:
+        for check in (c for c in runner.pack.checks if c.chaos or c.chaos_mesh):
+            target = check.machine or f"{check.namespace}/{check.selector}"
+            fault = runner.manifests.get(check.name) or f"{check.chaos} on {target}"
+            found = finding(
+                "P010",
+                f"check {runner.pack.pack}/{check.name}",
+                f"injects a fault for {check.seconds:g} s {' and '.join(check.when)} the run: "
+                f"{fault}.",
+                "Approve the plan only if you accept this fault.",
+                warn=True,
+            )
+            uid = hashlib.sha256(msgspec.json.encode((check, fault))).hexdigest()
+            yield msgspec.structs.replace(found, uid=uid)
+
+
+def require_approved_faults(cluster: Cluster, plan: Plan) -> None:
+    """Raise `Refused` if a pack has a chaos experiment that the plan does not show."""
+    if added := [f for f in fault_findings(cluster) if redact_messages(f) not in plan.findings]:
+        remedy = "Revert the change to the pack or to `policy.packs`, or create a new plan."
+        raise Refused(
+            [f"{f.code} {f.subject} injects a fault that the plan lacks. {remedy}" for f in added]
+        )
 
 
 def record_outcomes(cluster: Cluster, run: str, outcomes: Sequence[Outcome]) -> None:

@@ -28,6 +28,7 @@ from pawl.app.check.plan_evidence import (
 from pawl.app.check.release_data import release_data_for
 from pawl.app.cluster import Cluster
 from pawl.app.observe import observe_with_retry
+from pawl.app.packs import fault_findings
 from pawl.app.releases import NewestReleases, known_releases, releases_by_minor, resolve_release
 from pawl.core.adapters.config.kubespray import read as read_kubespray
 from pawl.core.engine.checksums import collect_checksums
@@ -209,6 +210,8 @@ async def plan_with_state(
             as_of=as_of,
             kubeadm=kubeadm,
         )
+    if faults := tuple(fault_findings(cluster)):
+        new_plan = replace(new_plan, findings=(*new_plan.findings, *faults)).with_digest()
     new_plan = await _with_test_restore_gap(new_plan, cluster, state)
     return await _with_network_check_gap(new_plan, cluster, state), state
 

@@ -83,8 +83,8 @@ class CommandDriver:
             listing = msgspec.json.decode(text, type=_Listing)
         except msgspec.DecodeError as error:
             raise StepFailed(
-                f"the output of `{format_command(self._config.list)}` is invalid: {error}. The format "
-                "is described in docs/how-to/group-commands.md."
+                f"the output of `{format_command(self._config.list)}` is invalid: {error}. The "
+                "format is described in docs/how-to/group-commands.md."
             ) from error
         return Group(
             name=self._group.name,

@@ -56,6 +56,7 @@ _VOLATILE = {
     *("endpoints", "endpointslices.discovery.k8s.io", "apiservices.apiregistration.k8s.io"),
 }
 """The resources that change with time, or only as a result of changes to other objects."""
+_SLICES = "endpointslices.discovery.k8s.io"
 _HISTORY = ("replicasets.apps", "controllerrevisions.apps")
 """The resources whose owners prune them after a rollout."""
 _SYSTEM_RECORDS = {
@@ -94,7 +95,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
 
     def findings(self) -> list[Finding]:
         """Return the problems that first appear in this stage."""
-        missing = self._missing_objects()
+        missing = self._missing_objects() | dict.fromkeys(self._lost_endpoints(), True)
         found = [
             *self._unlistable(),
             *self._restarts(),
@@ -256,6 +257,15 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
             problems["R009", f"resource {resource}", problem] = is_expected
         return problems
 
+    def _lost_endpoints(self) -> Iterator[_Problem]:
+        """Yield the Services that lose all endpoints, unless a reported restart explains that."""
+        lost = _endpoint_pods(self.before).items() if _SLICES not in self.after.unlistable else ()
+        remaining = _endpoint_pods(self.after)
+        restarted = {pod for pods in self.restarted().values() for pod in pods}
+        for service, pods in sorted(lost):
+            if service not in remaining and service != "default/kubernetes" and pods - restarted:
+                yield "R009", f"Service {service}", "loses all its endpoints"
+
     def _stuck_controllers(self) -> Iterator[_Problem]:
         known = self.control.rejected_writes.keys() | self.before.rejected_writes.keys()
         problems = {
@@ -317,6 +327,19 @@ def changed_fields(old: Any, new: Any, path: str = "") -> Iterator[str]:
             yield from changed_fields(*pair, path=f"{path}[]")
     else:
         yield path
+
+
+def _endpoint_pods(observed: Observation) -> dict[str, set[Key]]:
+    """Return the pods behind each Service ("namespace/name") that has a ready endpoint. The pod's
+    name is "" for an endpoint outside the cluster."""
+    found: dict[str, set[Key]] = defaultdict(set)
+    for key, item in observed.of(_SLICES).items():
+        service = field(item, "metadata", "labels", "kubernetes.io/service-name")
+        for endpoint in item.get("endpoints") or ():
+            if service and field(endpoint, "conditions", "ready") is not False:
+                pod = Key("pods", key.namespace, field(endpoint, "targetRef", "name") or "")
+                found[f"{key.namespace}/{service}"].add(pod)
+    return found
 
 
 def _live_uid(item: Json | None) -> str | None:

@@ -302,7 +302,9 @@ class SimCluster:
         for host in members:
             host.group = host.pool = name
             host.machine_id = host.name if surge else host.machine_id
-        settings = GroupConfig(name=name, role=role, asg=name, publish=("publish", "{version}"))
+        settings = GroupConfig(
+            name=name, role=role, asg=name, publish=("terraform", "apply", "-var=version={version}")
+        )
         self.config = replace(
             self.config,
             hosts=tuple(h for h in self.config.hosts if h.name not in group.revisions),

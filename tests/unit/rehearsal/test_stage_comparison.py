@@ -15,6 +15,7 @@ RESOURCES = {
     resource.name: resource
     for version, plural, kind in (
         ("v1", "pods", "Pod"),
+        ("discovery.k8s.io/v1", "endpointslices", "EndpointSlice"),
         ("v1", "nodes", "Node"),
         ("v1", "persistentvolumeclaims", "PersistentVolumeClaim"),
         ("policy/v1beta1", "podsecuritypolicies", "PodSecurityPolicy"),
@@ -230,3 +231,13 @@ def test_null_equals_absent_but_false_does_not() -> None:
     old = {"spec": {"metadata": {"creationTimestamp": None}, "items": [{}]}, "status": 1}
     new = {"spec": {"items": [{"enabled": False}]}, "status": 2}
     assert list(changed_fields(old, new)) == ["spec.items[].enabled"]
+
+
+def test_service_that_loses_all_endpoints_is_reported() -> None:
+    def with_endpoints(count: int) -> Observation:
+        fields: Json = {"metadata": {"labels": {"kubernetes.io/service-name": "db"}}}
+        fields["endpoints"] = [{"addresses": [f"10.0.0.{n}"]} for n in range(count)]
+        return state(entry("endpointslices.discovery.k8s.io", f"db-{count}", **fields))
+
+    assert reported(with_endpoints(2), with_endpoints(1)) == []
+    assert reported(with_endpoints(2), with_endpoints(0)) == [("R009", "Service shop/db")]

@@ -7,6 +7,8 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
+import msgspec
+
 from pawl.core.adapters.kube import KubeClient
 from pawl.core.adapters.packs import commands
 from pawl.core.adapters.packs.chaos_mesh import ChaosMeshExperiment, load_manifest
@@ -36,4 +38,12 @@ def pack_runner(path: Path, config: Config, client: Callable[[], KubeClient]) ->
     experiments = None
     if config.chaos is not None:
         experiments = load_class("chaos.provider", config.chaos.provider)(config).inject_fault
-    return PackRunner(pack=pack, commands=command, experiments=experiments, chaos_mesh=chaos_mesh)
+    return PackRunner(
+        pack=pack,
+        commands=command,
+        experiments=experiments,
+        chaos_mesh=chaos_mesh,
+        manifests={
+            name: msgspec.json.encode(m, order="sorted").decode() for name, m in manifests.items()
+        },
+    )

@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 REDACTED = "[redacted]"
 _MESSAGE_FIELDS = {
-    *("why", "note", "text", "error", "errors", "failed", "not_run", "problem"),
+    *("why", "note", "text", "error", "errors", "not_run", "problem"),
     *("message", "remedy", "summary", "traceback"),
 }
 """The fields of events and plans that contain text for people. Other fields must stay exact."""
@@ -114,9 +114,14 @@ def _redact_fields(value: Any, *, is_message: bool) -> Any:
         name: new
         for name in value.__struct_fields__
         if (old := getattr(value, name))
-        if (new := _redact_fields(old, is_message=name in _MESSAGE_FIELDS)) != old
+        if (new := _redact_fields(old, is_message=_is_message(name, old))) != old
     }
     return msgspec.structs.replace(value, **changes) if changes else value
+
+
+def _is_message(field: str, value: object) -> bool:
+    # `failed` is either a list of keys, or a mapping to the cause of each failure.
+    return field in _MESSAGE_FIELDS or (field == "failed" and isinstance(value, dict))
 
 
 def format_command(arguments: Iterable[str]) -> str:

@@ -6,7 +6,7 @@ machines. pawl therefore saves the plan, checks it, and applies exactly that pla
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 
 import anyio
@@ -15,23 +15,11 @@ from pawl.core.model.errors import StepFailed
 from pawl.core.model.settings.add_ons import with_version
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.groups import GroupConfig
-from pawl.core.model.settings.terraform import TerraformConfig
+from pawl.core.model.settings.terraform import TerraformConfig, parse_apply
 from pawl.infra.group_commands import GroupCommands
 from pawl.infra.terraform import policy
 from pawl.infra.terraform.machines import with_machines
 from pawl.infra.terraform_cli.command import Terraform
-
-
-def parse_apply(argv: Sequence[str]) -> tuple[str, list[str]] | None:
-    """Return the `-chdir` directory and the planning options of a `terraform apply` or `tofu apply`
-    command. Return None for any other command."""
-    if len(argv) < 2 or Path(argv[0]).name not in ("terraform", "tofu"):
-        return None
-    words = list(argv[1:])
-    directory = words.pop(0).removeprefix("-chdir=") if words[0].startswith("-chdir=") else "."
-    if words[:1] != ["apply"]:
-        return None
-    return directory, [w for w in words[1:] if w.lstrip("-").partition("=")[0] != "auto-approve"]
 
 
 class CheckedCommands(GroupCommands):

@@ -85,3 +85,9 @@ def test_drain_hook_on_the_host_is_refused() -> None:
     state = edits.host(WORKERS, "worker-1", ssh=False)
     hook = HookConfig(name="flush", when="after_drain", command=("sync",), run_on="host")
     assert blocking(state, PATCH, replace(config(state), hooks=(hook,))) == {"G016": True}
+
+
+def test_wrapped_terraform_apply_is_announced() -> None:
+    conf = config(WORKERS)
+    group = replace(conf.groups[0], publish=("env", "AWS_PROFILE=prod", "terraform", "apply"))
+    assert blocking(WORKERS, PATCH, replace(conf, groups=(group,))) == {"G020": False}

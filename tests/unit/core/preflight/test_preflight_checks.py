@@ -818,3 +818,12 @@ def test_host_whose_inspection_fails_is_not_reported_as_unreachable() -> None:
     unread = (Unread(source="host worker-1", why="any text", cause="inspection"),)
     codes = found("", replace(host("worker-1", reachable=False)(), unread=unread), TARGET)
     assert ("PAWL-H001" in codes, "PAWL-H002" in codes) == (True, False)
+
+
+@pytest.mark.parametrize(("boot_id", "expected"), [("other", [True]), ("same", [])])
+def test_listed_host_must_be_the_machine_of_its_node(boot_id: str, expected: list[bool]) -> None:
+    state = edits.host(cluster(), "worker-1", boot_id="same")
+    state = edits.node(state, "worker-1", machine_id="other", boot_id=boot_id)
+    target = replace(TARGET, only=("control-plane",))
+    found = checks.run(checks.Facts(state=state, target=target, config=config(state)))
+    assert [f.is_blocking for f in found if f.code == "PAWL-N017"] == expected

@@ -71,6 +71,7 @@ CODES: dict[str, str] = {
     "PAWL-P006": "a stored plan cannot be verified",
     "PAWL-P008": "a run cannot be rolled back as requested",
     "PAWL-P009": "an etcd member cannot be restored",
+    "PAWL-P010": "a verification pack injects a fault",
     "PAWL-U020": "the Kubespray inventory would revert the upgrade",
     "PAWL-U021": "Kubespray cannot install the target release",
     "PAWL-K004": "a waiver matches no finding",

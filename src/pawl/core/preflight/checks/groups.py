@@ -8,6 +8,7 @@ from pawl.core.model.facts import flags, machines
 from pawl.core.model.facts.groups import Group, ProblemKind
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
+from pawl.core.model.settings.terraform import parse_apply
 from pawl.core.model.version import Minor
 from pawl.core.preflight import quorum, skew
 from pawl.core.preflight.checks.facts import Facts, check
@@ -173,6 +174,22 @@ def templates(facts: Facts) -> Iterator[Finding]:
                 _subject(group),
                 "has no publish command, so the run pauses until you update its template.",
                 "Set `publish` for an unattended run. Do not update the template in advance.",
+                warn=True,
+            )
+
+
+@check(G020="pawl cannot check what a publish command changes")
+def unchecked_publish(facts: Facts) -> Iterator[Finding]:
+    commands = {g.name: g.publish for g in facts.config.groups}
+    for group in facts.replaced_groups():
+        if (command := commands.get(group.name)) and parse_apply(command) is None:
+            yield finding(
+                "G020",
+                _subject(group),
+                "has a publish command that pawl cannot check in advance. If it replaces or "
+                "deletes machines, pawl notices that only afterward.",
+                "Review the command. If it wraps Terraform, run `terraform apply` directly, and "
+                "start pawl itself with the wrapper.",
                 warn=True,
             )
 

@@ -182,7 +182,13 @@ def impostors(facts: Facts) -> Iterator[Finding]:
             "Find out which machine registered the node. Then delete the node, or correct the "
             "host's `name`, `node` and `roles` in pawl.yaml."
         )
-        if not node.host and entry and entry.node_name != node.name:
+        # A containerized kubelet can have its own machine ID, and a boot ID can be outdated.
+        ids = ((node.machine_id, host.machine_id), (node.boot_id, host.boot_id))
+        is_other_machine = host.reachable and all(a and b and a != b for a, b in ids)
+        if is_other_machine:
+            reason = "has another machine ID and boot ID"
+            remedy = f"Check that the host's address and SSH alias lead to this cluster. {remedy}"
+        elif not node.host and entry and entry.node_name != node.name:
             reason = f"runs the node {entry.node_name} according to pawl.yaml"
         elif is_trusted or not host.reachable:
             continue
@@ -204,7 +210,7 @@ def impostors(facts: Facts) -> Iterator[Finding]:
             f"node {node.name}",
             f"matches the host {host.name}, but that host {reason}.",
             remedy,
-            warn=not facts.drains_nodes,
+            warn=not (facts.drains_nodes or is_other_machine),
         )
 
 

@@ -49,6 +49,7 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
         raise Temporary(f"not every API server is new enough for kubelet {action.target}.", 5.0)
     before = await control.driver.describe()
     others = await _other_revisions(ctx, action)
+    other_machines = await _other_machines(ctx, action)
     if action.command:
         await control.restore()  # The command may change the same settings.
         async with ctx.effect("publish", f"{name} {action.target}", on_host=False):
@@ -59,6 +60,11 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
             f"group {name} lost {abbreviate(lost)} while its template was published. Check that "
             "the publish command neither resizes the group nor replaces machines, then run "
             "`pawl run`."
+        )
+    if lost := sorted(other_machines - await _other_machines(ctx, action, fresh=True)):
+        raise StepFailed(
+            f"other groups lost {abbreviate(lost)} while the template of group {name} was "
+            "published. Check that the publish command deletes no machines, then run `pawl run`."
         )
     if changed := dict((await _other_revisions(ctx, action)).items() - others.items()):
         raise StepFailed(
@@ -80,6 +86,18 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
         raise Interrupted(why)
     ctx.reach(REVISION, group.revision)
     return group
+
+
+async def _other_machines(
+    ctx: Context, action: PublishTemplate, *, fresh: bool = False
+) -> set[str]:
+    """Return the machines of the other groups as "GROUP/ID", if the action runs a command."""
+    return {
+        f"{name}/{machine.id}"
+        for name, driver in ctx.ports.groups.items()
+        if action.command and name != action.group
+        for machine in (await driver.describe(fresh=fresh)).active
+    }
 
 
 async def _other_revisions(ctx: Context, action: PublishTemplate) -> dict[str, str]:

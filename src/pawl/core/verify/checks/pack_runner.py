@@ -35,6 +35,8 @@ class PackRunner(msgspec.Struct, frozen=True, kw_only=True):
     commands: Commands
     experiments: Experiments | None = None
     chaos_mesh: Experiments | None = None
+    manifests: dict[str, str] = {}
+    """The Chaos Mesh manifest of each check that has one, as JSON."""
 
     async def make(self, phase: Phase) -> tuple[Outcome, ...]:
         """Run all verification checks for one phase, such as before or after the upgrade, in file
