@@ -106,8 +106,12 @@ def node(name: str, address: str) -> dict[str, Any]:
 
 @pytest.mark.parametrize("text", TEXTS.values(), ids=TEXTS)
 def test_prober_connects_to_nodes_only_by_ip_address(text: str) -> None:
-    assert eligible_address(node("w-1", "10.0.0.21")) == "10.0.0.21"
-    assert eligible_address(node("w-1", text)) == eligible_address(node("w-1", "::1%a..b")) == ""
+    assert eligible_address(msgspec.convert(node("w-1", "10.0.0.21"), NodePart)) == "10.0.0.21"
+    assert (
+        eligible_address(msgspec.convert(node("w-1", text), NodePart))
+        == eligible_address(msgspec.convert(node("w-1", "::1%a..b"), NodePart))
+        == ""
+    )
 
 
 @pytest.mark.parametrize(

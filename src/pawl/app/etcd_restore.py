@@ -26,6 +26,7 @@ from pawl.core.engine.identity import holder_identity, known_dead
 from pawl.core.model.errors import ConfigError, PawlError, Refused, StepFailed, Unreachable
 from pawl.core.model.events import Backup, BackupRecord
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.settings.layout import WORKER
 from pawl.core.model.text import single_line
 from pawl.core.model.version import Version, minor_of
@@ -502,7 +503,7 @@ def _require_compatible(snapshot_version: str, installed: Version) -> None:
 
 def _parse_status(host: str, output: str) -> _SnapshotStatus:
     try:
-        return msgspec.json.decode(output, type=_SnapshotStatus)
+        return decode_json(output, _SnapshotStatus)
     except msgspec.DecodeError as error:
         raise StepFailed(f"etcdutl on {host} returned an invalid status: {error}") from error
 
@@ -514,7 +515,7 @@ def _pending_file(session: Session) -> Path:
 def _pending(session: Session) -> Attempt | None:
     """Return the saved record of an interrupted etcd restore, or None."""
     try:
-        return msgspec.json.decode(_pending_file(session).read_bytes(), type=Attempt)
+        return decode_json(_pending_file(session).read_bytes(), Attempt)
     except (FileNotFoundError, msgspec.DecodeError):
         return None
 

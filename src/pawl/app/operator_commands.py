@@ -17,6 +17,7 @@ from pawl.core.decision.rehearsal_policy import rehearsal_blocker
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.events import Aborted, AnyEvent, Approved, Evidence, Paused, Resumed
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.plan import Plan
 from pawl.core.model.rehearsal import ACCEPT_FAILURE, Verdict
 from pawl.core.model.run_state import APPLICATION_HEALTH, ENDED, GATES, RunState
@@ -141,7 +142,7 @@ def plan_author_from(event: AnyEvent) -> PlanAuthor | None:
     """Return the plan author stored in a journal event, or None for other kinds of event."""
     if not isinstance(event, Evidence) or event.name != PLAN_AUTHOR_EVIDENCE:
         return None
-    return msgspec.json.decode(event.data, type=PlanAuthor)
+    return decode_json(event.data, PlanAuthor)
 
 
 def run_now(cluster: ClusterPorts, plan: Plan, *, why: str, by: str) -> Approved:

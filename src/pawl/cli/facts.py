@@ -12,6 +12,7 @@ from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.host_config import HostUse
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import parse_reported_version
 
@@ -66,7 +67,7 @@ def saved_state(path: Path) -> ClusterState:
         ConfigError: The file is not a saved state, or it contains an invalid version.
     """
     try:
-        raw = msgspec.json.decode(path.read_bytes())
+        raw = decode_json(path.read_bytes())
         inner = raw.get("state", raw) if isinstance(raw, dict) else raw
         state = msgspec.convert(inner, ClusterState)
         iso_date(state.taken_at)

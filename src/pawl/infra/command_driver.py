@@ -9,6 +9,7 @@ import msgspec
 
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.groups import Group, Machine
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.names import Name, OptionalName
 from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.groups import CommandGroupConfig, GroupConfig
@@ -80,7 +81,7 @@ class CommandDriver:
     async def _read(self) -> Group:
         text = await self._commands.read(self._config.list)
         try:
-            listing = msgspec.json.decode(text, type=_Listing)
+            listing = decode_json(text, _Listing)
         except msgspec.DecodeError as error:
             raise StepFailed(
                 f"the output of `{format_command(self._config.list)}` is invalid: {error}. The "

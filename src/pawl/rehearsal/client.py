@@ -17,6 +17,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from pawl.core.model.json_input import decode_json
 from pawl.rehearsal.credentials import API_PORT, path_of
 from pawl.rehearsal.objects import CANARY_NAMESPACE, Json, Key, Observation, Resource
 from pawl.rehearsal.waiting import polls
@@ -74,7 +75,7 @@ class Client:
             connection.request(method, path, encoded, {"Content-Type": kind})
             response = connection.getresponse()
             data = response.read()
-            decoded = msgspec.json.decode(data) if data.startswith(b"{") else {"text": data}
+            decoded = decode_json(data) if data.startswith(b"{") else {"text": data}
         except (OSError, http.client.HTTPException, msgspec.DecodeError):
             connection.close()
             return Response(0, {}, [])

@@ -16,6 +16,7 @@ from pawl.core.adapters.documents.trees import Unparsable
 from pawl.core.adapters.documents.values import documents
 from pawl.core.formats.host_config.documents import FILES
 from pawl.core.model.facts import flags
+from pawl.core.model.facts.flags import parse_bool
 from pawl.rehearsal.credentials import ADMIN, API_PORT, path_of
 from pawl.rehearsal.inputs import Component
 from pawl.rehearsal.objects import API_SERVER, CANARY_NAMESPACE, CONTROLLER_MANAGER, SCHEDULER, Json
@@ -153,7 +154,7 @@ def _canonical(flag: str) -> str:
 
 def _adapt_flag(flag: str, component: str) -> str:
     name, _, value = flag.partition("=")
-    if value in ("", "true", "false") or name == "--etcd-prefix":
+    if not value or parse_bool(value) is not None or name == "--etcd-prefix":
         return flag
     if name.endswith("-kubeconfig"):
         return f"{name}={path_of(f'{component}.conf')}"

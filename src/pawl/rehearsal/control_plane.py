@@ -9,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 
+from pawl.core.model.json_input import decode_json
 from pawl.rehearsal.client import Client
 from pawl.rehearsal.configuration import configure
 from pawl.rehearsal.denials import denied_by
@@ -46,7 +47,7 @@ class AuditLog:
         """Record each audit event until the log ends."""
         for line in lines:
             try:
-                event = msgspec.json.decode(line, type=Json)
+                event = decode_json(line, Json)
             except msgspec.DecodeError:
                 continue
             target, status = event.get("objectRef"), field(event, "responseStatus", "code")

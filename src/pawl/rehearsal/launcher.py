@@ -18,6 +18,7 @@ from collections.abc import Callable
 import msgspec
 
 from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.rehearsal import Rehearsal
 from pawl.rehearsal.inputs import Inputs
 from pawl.rehearsal.messages import Failed, Finished, Isolated, Message, StageProgress
@@ -47,7 +48,7 @@ def sandbox_blocker() -> str | None:
     worker = subprocess.run(
         (*_WORKER, "--check"), input=b"", capture_output=True, env=_environment(), check=False
     )
-    match msgspec.json.decode(worker.stdout, type=Message) if worker.stdout else None:
+    match decode_json(worker.stdout, Message) if worker.stdout else None:
         case Isolated():
             return None
         case Failed(reason):
@@ -88,7 +89,7 @@ async def rehearse(
     try:
         worker.stdin.write(msgspec.json.encode(inputs) + b"\n")
         while (line := await worker.stdout.readline()).endswith(b"\n"):
-            match msgspec.json.decode(line, type=Message):
+            match decode_json(line, Message):
                 case Isolated():
                     is_isolated = True
                     await _send_snapshot(inputs.snapshot, worker.stdin)

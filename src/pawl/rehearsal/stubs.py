@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 
+from pawl.core.model.json_input import decode_json
 from pawl.rehearsal.client import Client
 from pawl.rehearsal.credentials import WEBHOOK_PORT, path_of
 from pawl.rehearsal.objects import Json, Observation, controller_of, field, is_ready
@@ -46,7 +47,7 @@ class Kubelets:
             ):
                 connection.request("GET", "/api/v1/pods?watch=true")
                 for line in connection.getresponse():
-                    event = msgspec.json.decode(line)
+                    event = decode_json(line)
                     is_change = event.get("type") in ("ADDED", "MODIFIED")
                     if is_change and (request := self.request_for(event["object"])):
                         pool.submit(api.send, *request)
@@ -120,7 +121,7 @@ class Webhooks:
             disable_nagle_algorithm = True
 
             def do_POST(self) -> None:
-                review = msgspec.json.decode(self.rfile.read(int(self.headers["Content-Length"])))
+                review = decode_json(self.rfile.read(int(self.headers["Content-Length"])))
                 body = msgspec.json.encode(respond(self.path.partition("?")[0], review))
                 head = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: %d"
                 self.wfile.write(head % len(body) + b"\r\n\r\n" + body)

@@ -13,6 +13,7 @@ from typing import NoReturn
 import msgspec
 
 from pawl.core.model.errors import PawlError
+from pawl.core.model.json_input import decode_json
 from pawl.rehearsal import credentials, isolation
 from pawl.rehearsal.inputs import Inputs
 from pawl.rehearsal.messages import Failed, Finished, Isolated, Message
@@ -53,7 +54,7 @@ def enter_sandbox(binaries: Iterable[str]) -> dict[str, str]:
 
 def _rehearse() -> Finished:
     source = sys.stdin.buffer
-    inputs = msgspec.json.decode(source.readline(), type=Inputs)
+    inputs = decode_json(source.readline(), Inputs)
     components = (c for stage in plan_stages(inputs) for c in stage.components.by_name().values())
     paths = [inputs.etcd, inputs.etcdutl, *(component.binary for component in components)]
     if missing := [path for path in paths if not os.path.isfile(path)]:

@@ -21,6 +21,7 @@ from pawl.check.scan.collect import Collector
 from pawl.check.scan.objects import LAST_APPLIED, epoch_seconds
 from pawl.check.scan.rules import plan_findings
 from pawl.core.adapters.kube import KubeClient
+from pawl.core.adapters.kube.client import KubeRefused
 from pawl.core.adapters.kube.helm import MAX_RELEASE_BYTES, Revision, in_use, unpack
 from pawl.core.release_data.store import default_release_data
 from support.fake_api_server import Answer, FakeApi, RecordedRequest, fake_api
@@ -388,6 +389,9 @@ async def test_each_api_server_is_queried_at_its_advertised_address(tmp_path: Pa
     assert any("on 127.0.0.2" in e for f in report.findings for e in f.evidence)
 
 
+DEEP = b'{"items":[{"metadata":{"managedFields":[{"fieldsV1":' + b'{"f:a":' * 100_000
+
+
 def always_expired() -> Callable[[RecordedRequest], Answer]:
     """Return a handler whose continue tokens always expire, including the replacement tokens."""
     token = {"metadata": {"continue": "another"}}
@@ -404,6 +408,10 @@ def always_expired() -> Callable[[RecordedRequest], Answer]:
         ("127.0.0.1/metrics", FORBIDDEN, "requests/cp-1"),
         ("/apis/batch/v1/cronjobs", FORBIDDEN, "live/cronjobs.batch"),
         ("/apis/batch/v1/cronjobs", (200, None), "live/cronjobs.batch"),
+        ("/apis/batch/v1/cronjobs", (200, DEEP), "live/cronjobs.batch"),
+        ("/apis/batch/v1/cronjobs", (403, DEEP), "live/cronjobs.batch"),
+        ("/api/v1/persistentvolumes", (200, DEEP), "live/persistentvolumes"),
+        ("/apis", (200, DEEP), "live"),
         ("/api/v1/configmaps", FORBIDDEN, "helm/configmaps"),
         ("/apis", FORBIDDEN, "live"),
         ("/apis/apiregistration.k8s.io/v1/apiservices", FORBIDDEN,
@@ -548,3 +556,12 @@ def test_invalid_release_payload_is_rejected(payload: str) -> None:
 
 def test_release_in_a_config_map_is_encoded_once() -> None:
     assert unpack(release().decode(), encoded=False).manifest == MANIFEST
+
+
+async def test_only_a_scan_continues_a_list_whose_snapshot_has_expired(tmp_path: Path) -> None:
+    async with fake_api(tmp_path, {"/api/v1/pods": always_expired()}) as (api, kubeconfig):
+        client = KubeClient(kubeconfig, "", 10.0)
+        with pytest.raises(KubeRefused):
+            await client.list_all("/api/v1/pods", object)
+        await client.aclose()
+    assert len(api.requests) == 2

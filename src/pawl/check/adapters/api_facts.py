@@ -8,7 +8,6 @@ not be read.
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
 import msgspec
 
@@ -17,6 +16,7 @@ from pawl.check.adapters.kube_proxy import proxies
 from pawl.check.adapters.legacy_features import legacy_features
 from pawl.check.changelog.facts import ApiFacts
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
+from pawl.core.adapters.kube.objects import ScanPage
 from pawl.core.model.errors import PawlError
 from pawl.core.model.kube.kinds import PATHS
 
@@ -30,10 +30,6 @@ class _Version(msgspec.Struct):
 
 class _Group(msgspec.Struct):
     preferredVersion: _Version
-
-
-class _ObjectList(msgspec.Struct):
-    items: list[dict[str, Any]] = []
 
 
 def _is_controller_binding(binding: BindingObject) -> bool:
@@ -86,7 +82,7 @@ async def _uses_dynamic_resources(client: KubeClient) -> bool | None:
         group = await client.get(_DEVICES, _Group)
         for resource in ("deviceclasses", "resourceslices"):
             path = f"/apis/{group.preferredVersion.groupVersion}/{resource}"
-            if (await client.get(path, _ObjectList, {"limit": "1"})).items:
+            if (await client.get(path, ScanPage[msgspec.Raw], {"limit": "1"})).items:
                 return True
         return False
     except KubeRefused as refused:

@@ -9,6 +9,8 @@ import msgspec
 
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.model.errors import PawlError
+from pawl.core.model.kube.api_common import BriefMeta
+from pawl.core.model.kube.api_pods import ContainerPart
 from pawl.core.model.kube.kinds import PATHS
 
 _PLUGINS = {
@@ -21,25 +23,15 @@ _MIGRATIONS = {"ebs.csi.aws.com": "aws-ebs", "cinder.csi.openstack.org": "cinder
 _WORKLOADS = ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "Pod")
 
 
-class _Metadata(msgspec.Struct):
-    name: str = ""
-    namespace: str = ""
-
-
-class _Container(msgspec.Struct):
-    command: tuple[str, ...] | None = None
-    args: tuple[str, ...] | None = None
-
-
 class _Workload(msgspec.Struct, rename="camel"):
     """A workload, or one of the nested objects down to its pod spec."""
 
-    metadata: _Metadata | None = None
+    metadata: BriefMeta | None = None
     spec: _Workload | None = None
     template: _Workload | None = None
     job_template: _Workload | None = None
     volumes: tuple[dict[str, msgspec.Raw], ...] | None = None
-    containers: tuple[_Container, ...] | None = None
+    containers: tuple[ContainerPart, ...] | None = None
 
     def features(self) -> Iterator[str]:
         if nested := self.spec or self.template or self.job_template:
@@ -47,12 +39,12 @@ class _Workload(msgspec.Struct, rename="camel"):
         for volume in self.volumes or ():
             yield from (_PLUGINS[field] for field in volume if field in _PLUGINS)
         for container in self.containers or ():
-            if "IPv6DualStack=" in " ".join((container.command or ()) + (container.args or ())):
+            if "IPv6DualStack=" in " ".join(container.command_line):
                 yield "IPv6DualStack"
 
 
 class _StorageObject(msgspec.Struct):
-    metadata: _Metadata
+    metadata: BriefMeta
     spec: dict[str, msgspec.Raw] | None = None
     provisioner: str = ""
 
@@ -70,7 +62,7 @@ async def legacy_features(client: KubeClient) -> dict[str, list[str]] | None:
             async for page in client.pages(PATHS[kind], _Workload):
                 for workload in page:
                     for feature in set(workload.features()):
-                        metadata = workload.metadata or _Metadata()
+                        metadata = workload.metadata or BriefMeta()
                         users[feature].append(f"{kind} {metadata.namespace}/{metadata.name}")
         for driver in await client.list_all(PATHS["CSIDriver"], _StorageObject):
             users.pop(_MIGRATIONS.get(driver.metadata.name, ""), None)

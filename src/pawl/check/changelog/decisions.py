@@ -12,7 +12,9 @@ from collections.abc import Callable, Iterator
 
 from pawl.check.changelog.facts import Facts
 from pawl.core.model.facts import kubeadm_flags
-from pawl.core.model.facts.host_config import HostUse, file_location
+from pawl.core.model.facts.flags import parse_bool
+from pawl.core.model.facts.host_config import HostUse
+from pawl.core.model.findings import Location
 from pawl.core.model.release_notes import ReleaseNote, Verdict
 from pawl.core.model.settings.layout import CONTROL_PLANE
 
@@ -120,14 +122,14 @@ def _off_by_default(api: str) -> Rule:
         words = ("api/all", "api/alpha", api)
         on = [
             f"kube-apiserver on {u.host} serves the API: "
-            f"{file_location(u.host, f.path, f.line)} sets "
+            f"{Location(u.host, f.path, f.line)} sets "
             f"--runtime-config={f.value}"
             for u in servers
             for f in u.of("kube-apiserver")
             if f.name == "runtime-config"
             and any(
                 part.partition("=")[0].startswith(words)
-                and part.partition("=")[2].lower() not in ("false", "0")
+                and parse_bool(part.partition("=")[2]) is not False
                 for part in f.value.split(",")
             )
         ]
@@ -155,13 +157,13 @@ def event_record_qps(facts: Facts) -> Decision | None:
     if not facts.settings_read("kubelet") or not kubelets:
         return None
     zero = [
-        f"kubelet on {u.host} sets --event-qps to 0: {file_location(u.host, f.path, f.line)}"
+        f"kubelet on {u.host} sets --event-qps to 0: {Location(u.host, f.path, f.line)}"
         for u in kubelets
         for f in u.of("kubelet")
         if f.name == "event-qps" and f.value == "0"
     ]
     zero += [
-        f"kubelet on {u.host} sets eventRecordQPS to 0: {file_location(u.host, d.path, s.line)}"
+        f"kubelet on {u.host} sets eventRecordQPS to 0: {Location(u.host, d.path, s.line)}"
         for u in kubelets
         for d in u.config("kubelet")
         if (s := d.setting("eventRecordQPS")) and s.value == "0"
@@ -234,7 +236,7 @@ def pause_image_flag(facts: Facts) -> Decision | None:
     name = "pod-infra-container-image"
     flags = [(u.host, f) for u in _kubelets(facts) for f in u.of("kubelet") if f.name == name]
     remaining = [
-        f"kubelet on {host} runs with --{name}: {file_location(host, flag.path, flag.line)}"
+        f"kubelet on {host} runs with --{name}: {Location(host, flag.path, flag.line)}"
         for host, flag in flags
         if flag.path != kubeadm_flags.FILE
     ]
@@ -249,7 +251,7 @@ def static_pod_references(facts: Facts) -> Decision | None:
     if not facts.files_read:
         return None
     rejected = [
-        f"the static pod in {file_location(use.host, reference.path, reference.line)} "
+        f"the static pod in {Location(use.host, reference.path, reference.line)} "
         f"uses {reference.field}"
         for use in facts.in_use or ()
         for reference in use.api_references
@@ -319,7 +321,7 @@ def nftables_kernel_check(facts: Facts) -> Decision | None:
         return None
     name = "KUBE_PROXY_NFTABLES_SKIP_KERNEL_VERSION_CHECK"
     empty = [
-        f"{file_location(u.host, v.path, v.line)} sets {name} to an empty value"
+        f"{Location(u.host, v.path, v.line)} sets {name} to an empty value"
         for u in facts.all_configurations
         for v in u.variables
         if v.name == name and not v.value

@@ -21,6 +21,7 @@ import msgspec
 
 from pawl.check.inventory.images import Image
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.release_data.table import table_json
 
@@ -145,7 +146,7 @@ class Hop(msgspec.Struct, frozen=True, kw_only=True):
 @functools.cache
 def shipped() -> tuple[Addon, ...]:
     data = table_json("addon_compatibility")
-    return msgspec.json.decode(data, type=tuple[Addon, ...])
+    return decode_json(data, tuple[Addon, ...])
 
 
 def merged(data: object, where: str, base: Sequence[Addon] = ()) -> tuple[Addon, ...]:

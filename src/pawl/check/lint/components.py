@@ -130,13 +130,12 @@ class Components:
             for rule in (removed.feature_gates, removed.removed_flags, removed.admission_plugins,
                          removed.served_apis):  # fmt: skip
                 for found in rule(used):
-                    line = found.where.rpartition(":")[2]
                     yield info.finding(
                         RULES[found.code],
                         Severity.BLOCKER,
                         f"{component}: {found.message} {found.remedy}",
                         minor=found.minor,
-                        line=int(line) if line.isdigit() else 0,
+                        line=found.location.line if found.location else 0,
                     )
 
 

@@ -16,6 +16,7 @@ import msgspec
 
 from pawl.check.scan.api_verdicts import ApiVerdicts
 from pawl.check.scan.facts import ClientCalls
+from pawl.core.model.json_input import decode_json
 from pawl.core.release_data.rows import minor_sort_key
 
 DEPRECATED = b'"k8s.io/deprecated":"true"'
@@ -118,7 +119,7 @@ class CallAggregator:
 
     def add(self, line: bytes) -> None:
         try:
-            record = msgspec.json.decode(line, type=_Record)
+            record = decode_json(line, _Record)
         except msgspec.DecodeError:
             self.unparsable += 1
             return

@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any
 
 import msgspec
 
@@ -22,6 +21,7 @@ from pawl.check.scan.api_verdicts import ApiVerdicts
 from pawl.check.scan.facts import ManagedFieldsEntry, ScannedObject
 from pawl.core.formats.yaml_node import from_python
 from pawl.core.model.findings import Severity
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
@@ -159,7 +159,7 @@ class _Head(msgspec.Struct, rename="camel"):
 
 def _decode_head(text: str) -> _Head | None:
     try:
-        return msgspec.json.decode(text, type=_Head)
+        return decode_json(text, _Head)
     except msgspec.DecodeError:
         return None
 
@@ -174,7 +174,10 @@ def _field_findings(
     """
     if not verdicts.checker.needs_parsing(api_version, obj.kind, text.encode()):
         return
-    document: Any = msgspec.json.decode(text)
+    try:
+        document = decode_json(text)
+    except msgspec.DecodeError:  # for example, a number that is out of range
+        return
     for finding in verdicts.checker.check(from_python(document, 0), ""):
         if finding.code.startswith("field-"):
             yield _object_finding(obj, finding, "stale", ["found in the last applied manifest"])

@@ -16,7 +16,6 @@ from pawl.core.drain.planning import obstacles
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.host_config import HostUse
-from pawl.core.model.findings import Finding
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
@@ -77,40 +76,31 @@ def findings(
     )
     for check in CHECKS:
         for finding in check(facts):
-            path, line, kind, namespace, name = _locate(finding)
+            about, location = finding.about, finding.location
+            kind, name = about.kind, about.name
+            if location:
+                parts = ["hosts", location.host, location.path]
+                kind, name = f"{kind} {name}".strip(), location.host
+            elif about.host:
+                parts, name = (
+                    ["hosts", about.host, name if kind == "certificate" else kind],
+                    str(replace(about, kind="")),
+                )
+            else:
+                parts = ["live", about.namespace, kind, name]
             yield LintFinding(
                 code=finding.code,
                 severity=finding.severity,
-                path=path,
-                line=line,
+                path="/".join(part.strip("/") for part in parts if part),
+                line=location.line if location else 0,
                 api_version=_API.get(kind, ""),
                 kind=kind,
-                namespace=namespace,
+                namespace=about.namespace,
                 name=name,
                 message=f"{finding.message} {finding.remedy}",
                 minor=finding.minor,
                 grade="proven",
             )
-
-
-def _locate(finding: Finding) -> tuple[str, int, str, str, str]:
-    """Return the path, line, kind, namespace and name of a finding's subject."""
-    about = finding.about
-    if " " not in finding.subject and finding.subject.count("/") == 2:  # the key of a workload
-        namespace, kind, name = finding.subject.split("/")
-        return f"live/{finding.subject}", 0, kind, namespace, name
-    if finding.where:
-        host, _, rest = finding.where.partition(":")
-        file, _, line = rest.rpartition(":")
-        if not line.isdigit():
-            file, line = rest, "0"
-        path = f"hosts/{host}/{file.lstrip('/')}".rstrip("/")
-        return path, int(line), f"{about.kind} {about.name}".strip(), "", host
-    if about.host:
-        file = about.name.lstrip("/") if about.kind == "certificate" else about.kind
-        return f"hosts/{about.host}/{file}", 0, about.kind, "", str(replace(about, kind=""))
-    path = "/".join(filter(None, ("live", about.namespace, about.kind, about.name)))
-    return path, 0, about.kind, about.namespace, about.name
 
 
 def unavailable_host_sources(uses: Sequence[HostUse]) -> Iterator[UnavailableSource]:

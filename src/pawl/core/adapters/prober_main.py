@@ -11,11 +11,10 @@ from contextlib import aclosing, suppress
 from functools import partial
 from pathlib import Path
 
-import msgspec
-
 from pawl.core.kubeconfig.credential import Credential
 from pawl.core.model.endpoints import host_and_port
 from pawl.core.model.errors import PawlError
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.settings.config import Config
 from pawl.core.verify.prober.prober import main, read_config
 from pawl.core.verify.prober.transport import Tunnel
@@ -66,7 +65,7 @@ def cli() -> int:
         config = read_config(arguments.config)
         credential = None
         if arguments.credential_stdin:
-            credential = msgspec.json.decode(sys.stdin.buffer.readline(), type=Credential)
+            credential = decode_json(sys.stdin.buffer.readline(), Credential)
         probe = partial(
             main, config, arguments.out, arguments.max_hours, arguments.holder, credential
         )

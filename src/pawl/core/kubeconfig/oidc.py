@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import base64
 import fcntl
-import json
 import os
 import tempfile
 from pathlib import Path
@@ -24,6 +23,7 @@ from pawl.core.kubeconfig.files import TOKEN_SOURCE, entry_of, read_document
 from pawl.core.kubeconfig.proxies import environment_proxy
 from pawl.core.kubeconfig.tls import client_context
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.redaction import redact
 
 EXPIRY_MARGIN_SECONDS = 10
@@ -75,7 +75,7 @@ def _parse(id_token: str) -> Credential:
     """Read the expiration of an ID token. The API server verifies the signature."""
     if id_token.count(".") != 2:
         raise ValueError("its ID token is not a JWT")
-    claims = json.loads(base64.urlsafe_b64decode(id_token.split(".")[1] + "=="))
+    claims = decode_json(base64.urlsafe_b64decode(id_token.split(".")[1] + "=="))
     return Credential(f"Bearer {id_token}", expires=float(claims["exp"]) - EXPIRY_MARGIN_SECONDS)
 
 
@@ -114,7 +114,7 @@ def _refresh(settings: dict[str, str], directory: Path) -> dict[str, str]:
 def _body(response: httpx2.Response) -> Any:
     if not response.is_success:
         raise ValueError(f"{response.url} returned HTTP {response.status_code}")
-    return response.json()
+    return decode_json(response.content)
 
 
 def _save(path: Path, user: str, tokens: dict[str, str]) -> None:

@@ -17,6 +17,7 @@ import msgspec
 from pawl.core.kubeconfig.context import Context, Plugin
 from pawl.core.kubeconfig.credential import Credential, CredentialsUnavailable
 from pawl.core.model.environment import without_sudo_password
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.redaction import REDACTED, redact_document
 
 LOGIN_SECONDS = 600.0
@@ -75,7 +76,7 @@ async def run_plugin(context: Context, plugin: Plugin) -> Credential:
     if process.returncode:
         raise CredentialsUnavailable(f"{name} exited with status {process.returncode}; {remedy}")
     try:
-        status = msgspec.json.decode(output, type=_ExecCredential).status
+        status = decode_json(output, _ExecCredential).status
     except ValueError:
         raise CredentialsUnavailable(f"{name} printed no ExecCredential; {remedy}") from None
     certificate, expiration = status.client_certificate_data, status.expiration_timestamp

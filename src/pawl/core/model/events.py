@@ -13,6 +13,7 @@ from typing import Literal, TypeVar
 import msgspec
 
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.names import OptionalVersion
 from pawl.core.model.outages import Baseline, Coverage, Outage, Regression
 from pawl.core.model.pod_network import NodeResult
@@ -403,7 +404,7 @@ def decode_evidence(events: Iterable[Event], name: str, kind: type[T]) -> list[T
     for event in events:
         if isinstance(event, Evidence) and event.name == name:
             with contextlib.suppress(msgspec.DecodeError):
-                values.append(msgspec.json.decode(event.data, type=kind))
+                values.append(decode_json(event.data, kind))
     return values
 
 

@@ -57,9 +57,27 @@ class Subject(msgspec.Struct, frozen=True, order=True, omit_defaults=True):
         namespace, _, name = key.rpartition("/")
         return cls(kind, name, namespace)
 
+    @classmethod
+    def of_workload(cls, key: str) -> Subject:
+        """Return the subject for a workload's "namespace/Kind/name" key."""
+        namespace, _, rest = key.partition("/")
+        kind, _, name = rest.partition("/")
+        return cls(kind, name, namespace)
+
     def __str__(self) -> str:
         name = f"{self.namespace}/{self.name}" if self.namespace else self.name
         return " ".join(filter(None, (self.kind, name, self.host and f"on {self.host}")))
+
+
+class Location(msgspec.Struct, frozen=True, order=True, omit_defaults=True):
+    """A host, a file on it, or a line of that file. `line` starts at 1, and is 0 if unknown."""
+
+    host: str
+    path: str = ""
+    line: int = 0
+
+    def __str__(self) -> str:
+        return ":".join(str(part) for part in (self.host, self.path, self.line) if part)
 
 
 class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
@@ -77,6 +95,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
             still displayed, but does not block the plan.
         uid: The object's UID, if a waiver must not extend to another object with the same name.
         about: The fields of `subject`, for findings that pawl merges, locates or tracks.
+        location: The fields of `where`, for findings about the configuration of a host.
     """
 
     code: str
@@ -89,6 +108,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
     waived: str = ""
     uid: str = ""
     about: Subject = Subject()
+    location: Location | msgspec.UnsetType = msgspec.UNSET
 
     def __post_init__(self) -> None:
         """Escape control characters in the finding's text fields, because they contain untrusted
@@ -126,7 +146,7 @@ def finding(
     *,
     warn: bool = False,
     minor: str = "",
-    where: str = "",
+    where: Location | str = "",
 ) -> Finding:
     """Create a finding that blocks the upgrade, or only a warning if `warn` is set. `code` is the
     finding code without the "PAWL-" prefix."""
@@ -138,5 +158,6 @@ def finding(
         message=message,
         remedy=remedy,
         minor=minor,
-        where=where,
+        where=str(where),
+        location=where if isinstance(where, Location) else msgspec.UNSET,
     )

@@ -21,6 +21,7 @@ from pawl.core.model.facts.cluster import ClusterState, Host, Node
 from pawl.core.model.facts.indexed import indexed
 from pawl.core.model.findings import Finding
 from pawl.core.model.graceful_stop import GracefulStop
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.names import Name, OptionalName, OptionalVersion
 from pawl.core.model.planned_change import PlannedChange
 from pawl.core.model.redaction import redact_messages
@@ -322,7 +323,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         redacted = {name: redact_messages(getattr(self, name)) for name in described}
         plan = msgspec.structs.replace(self, **redacted)
         with suppress(msgspec.ValidationError):
-            plan = msgspec.json.decode(msgspec.json.encode(plan), type=Plan)
+            plan = decode_json(msgspec.json.encode(plan), Plan)
         return msgspec.structs.replace(plan, digest=digest_of(plan))
 
 
@@ -348,7 +349,7 @@ def decode(data: bytes, *, allow_other_schema: bool = False) -> Plan:
         ValueError: The plan is malformed, has another schema version, or was modified.
     """
     try:
-        plan = msgspec.json.decode(data, type=Plan)
+        plan = decode_json(data, Plan)
     except msgspec.DecodeError as error:  # ValidationError carries the path
         raise ValueError(f"not a plan that this version of pawl can run: {error}") from error
     if allow_other_schema and plan.schema != SCHEMA:

@@ -13,8 +13,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from pawl.core.model.facts import kubeadm_flags
-from pawl.core.model.facts.host_config import Document, HostUse, file_location
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.facts.flags import parse_bool
+from pawl.core.model.facts.host_config import Document, HostUse
+from pawl.core.model.findings import Finding, Location, Subject, finding
 from pawl.core.release_data.queries import (
     best_config_version,
     parse_feature_gates,
@@ -45,8 +46,8 @@ class ComponentUpgrade:
     def subject(self) -> Subject:
         return Subject(self.component, host=self.use.host)
 
-    def file_location(self, path: str, line: int) -> str:
-        return file_location(self.use.host, path, line)
+    def location(self, path: str, line: int) -> Location:
+        return Location(self.use.host, path, line)
 
     @property
     def documents(self) -> tuple[Document, ...]:
@@ -59,7 +60,7 @@ class GateUse:
 
     name: str
     on: bool
-    where: str
+    where: Location
     source: str
 
 
@@ -67,15 +68,13 @@ def gates(use: HostUse, component: str) -> Iterator[GateUse]:
     """Yield the feature gates that a component sets in its flags and configuration files."""
     for flag in use.of(component):
         for name, on in parse_feature_gates([flag.flag]).items():
-            yield GateUse(
-                name, on, file_location(use.host, flag.path, flag.line), "--feature-gates"
-            )
+            yield GateUse(name, on, Location(use.host, flag.path, flag.line), "--feature-gates")
     for document in use.config(component):
         for setting in document.settings:
             head, dot, name = setting.key.rpartition(".")
             if dot and head == "featureGates":
-                where = file_location(use.host, document.path, setting.line)
-                yield GateUse(name, setting.value.lower() != "false", where, "featureGates")
+                where = Location(use.host, document.path, setting.line)
+                yield GateUse(name, parse_bool(setting.value) is not False, where, "featureGates")
 
 
 def feature_gates(upgrade: ComponentUpgrade) -> Iterator[Finding]:
@@ -139,7 +138,7 @@ def removed_flags(upgrade: ComponentUpgrade) -> Iterator[Finding]:
                 "Remove the flag, or move its value to the setting that replaces it, and restart "
                 "the component before the upgrade.",
                 minor=row.removed,
-                where=upgrade.file_location(flag.path, flag.line),
+                where=upgrade.location(flag.path, flag.line),
             )
 
 
@@ -153,7 +152,7 @@ def admission_plugins(upgrade: ComponentUpgrade) -> Iterator[Finding]:
         if minor_sort_key(p.removed) <= minor_sort_key(upgrade.target)
     }
     configured = [
-        (plugin.strip(), f"--{flag.name}", upgrade.file_location(flag.path, flag.line))
+        (plugin.strip(), f"--{flag.name}", upgrade.location(flag.path, flag.line))
         for flag in upgrade.use.of(upgrade.component)
         if flag.name in ("enable-admission-plugins", "disable-admission-plugins",
                          "admission-control")
@@ -163,7 +162,7 @@ def admission_plugins(upgrade: ComponentUpgrade) -> Iterator[Finding]:
         (
             setting.value,
             "AdmissionConfiguration",
-            upgrade.file_location(document.path, setting.line),
+            upgrade.location(document.path, setting.line),
         )
         for document in upgrade.use.documents
         if document.role == "admission"
@@ -205,7 +204,7 @@ def configuration(upgrade: ComponentUpgrade) -> Iterator[Finding]:
                 f"{document.component} {row.removed} cannot read this file.",
                 f"Convert the file to {best}." if best else "Remove it; there is no replacement.",
                 minor=row.removed,
-                where=upgrade.file_location(document.path, line),
+                where=upgrade.location(document.path, line),
             )
 
 
@@ -219,7 +218,7 @@ def served_apis(upgrade: ComponentUpgrade) -> Iterator[Finding]:
         for word in flag.value.split(","):
             api, _, value = word.strip().partition("=")
             minor = _last_served(upgrade.tables, api, upgrade.target)
-            if value.lower() in ("false", "0") or not minor:
+            if parse_bool(value) is False or not minor:
                 continue
             yield finding(
                 "U006",
@@ -229,11 +228,11 @@ def served_apis(upgrade: ComponentUpgrade) -> Iterator[Finding]:
                 "Migrate the objects and clients to a supported API version, then remove the entry "
                 "from --runtime-config.",
                 minor=minor,
-                where=upgrade.file_location(flag.path, flag.line),
+                where=upgrade.location(flag.path, flag.line),
             )
     for variable in upgrade.use.variables:
         if variable.name == ONE_RELEASE and variable.component == upgrade.component:
-            if variable.value.strip("\"'").lower() in ("", "false", "0"):
+            if not parse_bool(variable.value):
                 continue
             yield finding(
                 "U007",
@@ -244,7 +243,7 @@ def served_apis(upgrade: ComponentUpgrade) -> Iterator[Finding]:
                 "and unset the "
                 "variable.",
                 minor=upgrade.target,
-                where=upgrade.file_location(variable.path, variable.line),
+                where=upgrade.location(variable.path, variable.line),
             )
 
 

@@ -18,6 +18,7 @@ from collections.abc import Iterator
 
 import msgspec
 
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.version import Version
 from pawl.core.release_data.table import table_json
 
@@ -91,7 +92,7 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
 @functools.cache
 def shipped() -> Table:
     data = table_json("corefile")
-    return msgspec.json.decode(data, type=Table)
+    return decode_json(data, Table)
 
 
 def uses(text: str) -> tuple[Use, ...]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.version import Minor, Version
 
 
@@ -77,7 +78,7 @@ _VERSION_FIELDS = ("at_least", "first", "last")
 
 def decode(content: bytes) -> EtcdRules:
     """Decode the etcd rules from JSON and parse their versions. Raises ValueError if invalid."""
-    table = msgspec.json.decode(content, type=dict[str, list[dict[str, str | bool]]])
+    table = decode_json(content, dict[str, list[dict[str, str | bool]]])
     parsed = {
         kind: [{name: _parse(name, value) for name, value in row.items()} for row in rows]
         for kind, rows in table.items()

@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterable
 
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.facts.flags import parse_bool
 from pawl.core.release_data.rows import Api, Flag, ReplacementApi, minor_sort_key
 from pawl.core.release_data.store import ReleaseData
 
@@ -69,11 +70,7 @@ def parse_feature_gates(flags: Iterable[str]) -> dict[str, bool]:
                 del gate
                 gate_name, _, setting = text.partition("=")
                 if gate_name:
-                    gates[gate_name] = setting.strip().lower() not in (
-                        "0",
-                        "f",
-                        "false",
-                    )  # Go's ParseBool
+                    gates[gate_name] = parse_bool(setting) is not False
     return gates
 
 

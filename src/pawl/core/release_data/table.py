@@ -6,8 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
 
-import msgspec
-
+from pawl.core.model.json_input import decode_json
 from pawl.core.release_data.rows import (
     Api,
     FeatureGate,
@@ -41,11 +40,11 @@ def table_json(name: str) -> bytes:
 
 def data_version() -> int:
     """Return the version of the release data: its build date and a serial number (YYYYMMDDNN)."""
-    return int(msgspec.json.decode(table_json("manifest"))["version"])
+    return int(decode_json(table_json("manifest"))["version"])
 
 
 def table(name: str, kind: type[T]) -> tuple[T, ...]:
     """Decode one table of the release data."""
     data = table_json(name)
-    rows: tuple[T, ...] = msgspec.json.decode(data, type=tuple[kind, ...])  # type: ignore[valid-type]
+    rows: tuple[T, ...] = decode_json(data, tuple[kind, ...])  # type: ignore[valid-type]
     return rows

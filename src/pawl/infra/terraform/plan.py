@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from pawl.core.model.json_input import decode_json
 from pawl.infra.terraform.configuration import Configuration
 
 AttributePath = tuple[str | int, ...]
@@ -149,7 +150,7 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
 def parse_plan(text: str | bytes) -> TerraformPlan:
     """Parse the output of `terraform show -json FILE`. Raise `ValueError` if it is invalid."""
     try:
-        plan = msgspec.json.decode(text, type=TerraformPlan)
+        plan = decode_json(text, TerraformPlan)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise ValueError(f"Terraform's plan cannot be read: {error}") from error
     if not plan.format_version.startswith("1."):

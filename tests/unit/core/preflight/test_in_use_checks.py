@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 
 import pytest
@@ -10,7 +11,7 @@ from msgspec.structs import replace
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.facts.host_config import Document, FlagUse, HostUse, Setting, Variable
-from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.findings import Finding, Location, Severity
 from pawl.core.model.plan import Target
 from pawl.core.model.release_notes import EvaluatedNote, ReleaseNote
 from pawl.core.preflight import checks
@@ -287,3 +288,31 @@ def test_every_in_use_code_has_a_test_case() -> None:
 def test_no_findings_without_evidence() -> None:
     state = cluster()
     assert checks.run(Facts(state=state, target=TARGET, config=config(state))) == ()
+
+
+@pytest.mark.parametrize(
+    ("value", "severity"),
+    [("=0", W), ("=f", W), ("=F", W), ("=False", W), ("", B), ("=1", B), ("=T", B), ("=maybe", B)],
+)
+def test_boolean_flag_accepts_every_spelling_of_go(value: str, severity: Severity) -> None:
+    (cgroup,) = found(kubelet(f"--fail-cgroupv1{value}"), hosts(cgroup_version=1))
+    assert cgroup.severity is severity
+    assert cgroup.location == Location("worker-1", "/etc/kubernetes/kubelet.env", 3)
+
+
+@pytest.mark.parametrize("value", ["no", "off", "False"])
+def test_boolean_field_accepts_every_spelling_of_yaml(value: str) -> None:
+    (gate,) = found(config_of_kubelet(("featureGates.SidecarContainers", value)))
+    assert "SidecarContainers=false" in gate.message
+
+
+@pytest.mark.parametrize("version", ["1.5.18", "1.7.20", "1.7.28"])
+def test_every_suggested_containerd_version_passes_the_next_plan(version: str) -> None:
+    def remedies(version: str) -> list[str]:
+        state = nodes(runtime=f"containerd://{version}", kubelet="1.34.0")
+        return [f.remedy for f in found(None, state) if f.code == "PAWL-U008"]
+
+    (remedy,) = remedies(version)
+    suggested = re.findall(r"([\d.]+)\+", remedy)
+    assert suggested
+    assert not [each for each in suggested if remedies(each)]

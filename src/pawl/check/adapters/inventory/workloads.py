@@ -8,12 +8,13 @@ from collections.abc import Iterable
 
 import msgspec
 
-from pawl.check.adapters.inventory.objects import Controller, PodPart, PodSpecPart
+from pawl.check.adapters.inventory.objects import Controller
 from pawl.check.inventory import images
 from pawl.check.inventory.facts import Container, WorkloadFact
 from pawl.check.ownership import owner_of
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.model.kube.api_common import MetaPart
+from pawl.core.model.kube.api_pods import PodPart, PodSpecPart
 from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.kube.owners import top_level_owner
 
@@ -107,7 +108,7 @@ def _fact(
     """Build the inventory record of a workload. Information that the workload's own labels and
     annotations lack is taken from its pod template."""
     object_labels = meta.labels or {}
-    containers = (*spec.containers, *(spec.init_containers or ()))
+    containers = (*(spec.containers or ()), *(spec.init_containers or ()))
     return WorkloadFact(
         kind=kind,
         namespace=sys.intern(meta.namespace),
@@ -124,6 +125,6 @@ def _fact(
 
 
 def _corefiles(namespace: str, spec: PodSpecPart) -> list[tuple[str, str]]:
-    if not any(images.parse(c.image).has_suffix(end) for c in spec.containers for end in DNS):
+    if not any(images.parse(c.image).has_suffix(end) for c in spec.containers or () for end in DNS):
         return []
     return [(namespace, v.config_map.name) for v in spec.volumes or () if v.config_map]

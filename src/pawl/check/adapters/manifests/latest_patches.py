@@ -11,6 +11,7 @@ import msgspec
 from pawl.core.adapters.files import cache_home, write_atomic
 from pawl.core.adapters.pages import fetch_page
 from pawl.core.model.errors import Unreachable
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.version import Version
 from pawl.core.release_data.rows import Release, minor_sort_key
 
@@ -32,7 +33,7 @@ def cache_file() -> Path:
 def load_cached() -> Refreshed | None:
     """Return the cached latest patch versions, or None if the cache is missing or unreadable."""
     try:
-        return msgspec.json.decode(cache_file().read_bytes(), type=Refreshed)
+        return decode_json(cache_file().read_bytes(), Refreshed)
     except (OSError, msgspec.DecodeError):
         return None
 

@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from pawl.check.adapters.manifests import kustomize
 from pawl.core.adapters.documents.trees import Unparsable, from_yaml
 from pawl.core.formats.yaml_node import Node, nodes_at
+from pawl.core.model.facts.flags import parse_bool
 
 _SELECTOR_HINT = re.compile(
     rb"""(?<![\w./-])(?:version|group|objref|patch\w*|targets?|name(?:Prefix|Suffix)"""
@@ -207,7 +208,11 @@ def _selections(here: Node, path: str) -> Iterator[Selection]:
         yield from _patches([_reference_as_object(reference)], path, reference.line, writes=False)
     yield from _patches(nodes_at(here, "patchesStrategicMerge[]"), path)  # inline patches in Flux
     labels = here.get("commonLabels") or here.get("includeSelectors")
-    if labels and labels.value != "false" and os.path.basename(path) in kustomize.NAMES:
+    if (
+        labels
+        and parse_bool(str(labels.value)) is not False
+        and os.path.basename(path) in kustomize.NAMES
+    ):
         yield from (
             Selection(path, labels.line, g, "", kind, "") for g, kind in _COMMON_LABEL_KINDS
         )

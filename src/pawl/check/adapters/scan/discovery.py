@@ -15,6 +15,8 @@ import msgspec
 from pawl.check.scan.facts import ServedResource, UnavailableSource
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.model.errors import PawlError
+from pawl.core.model.json_input import decode_json
+from pawl.core.model.kube.api_common import NameRef
 
 ACCEPT = (
     "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,"
@@ -70,12 +72,8 @@ class _Version(msgspec.Struct, rename="camel"):
     resources: tuple[_Resource, ...] = ()
 
 
-class _Name(msgspec.Struct):
-    name: str = ""
-
-
 class _Group(msgspec.Struct, rename="camel"):
-    metadata: _Name = msgspec.field(default_factory=_Name)
+    metadata: NameRef = msgspec.field(default_factory=NameRef)
     name: str = ""
     versions: tuple[_Version, ...] = ()
     preferred_version: _Version | None = None
@@ -146,7 +144,7 @@ async def discover(
 async def _get_discovery(client: KubeClient, path: str) -> _Discovery:
     body = await client.raw(path, accept=ACCEPT)
     try:
-        return msgspec.json.decode(body, type=_Discovery)
+        return decode_json(body, _Discovery)
     except msgspec.DecodeError as error:
         raise PawlError(f"cannot decode the API server's response to {path}: {error}") from error
 

@@ -16,7 +16,6 @@ from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.scan.facts import LintedObjects, ScanFact, UnavailableSource
 from pawl.core.adapters.documents.trees import Unparsable, from_json, parse_json_object
 from pawl.core.adapters.kube.client import KubeClient
-from pawl.core.adapters.kube.objects import ListMeta
 from pawl.core.model.errors import PawlError
 from pawl.core.model.kube.kinds import PATHS
 from pawl.core.release_data.rows import minor_sort_key
@@ -45,34 +44,21 @@ RULES = {
 }
 """Maps each API path to the lint rules to apply. The scan has its own checks for the other rules.
 """
-PAGE_LIMIT = "200"
 _LEGACY_KUBELET_CONFIG = re.compile(r"live/kube-system/ConfigMap/kubelet-config-1\.\d+")
 """Matches the obsolete kubelet ConfigMaps that kubeadm used to create for each minor version and
 never deletes. Since 1.25, kubeadm only reads `kubelet-config` (kubernetes/kubernetes#110327)."""
-
-
-class _Page(msgspec.Struct):
-    metadata: ListMeta = ListMeta()
 
 
 async def read(client: KubeClient, checker: ManifestChecker) -> AsyncIterator[tuple[ScanFact, ...]]:
     """List objects from the cluster and yield the lint findings for each page. If a list request
     fails, yield an `UnavailableSource` record."""
     for path, rules in RULES.items():
-        query = {"limit": PAGE_LIMIT}
-        while True:
-            try:
-                body = await client.raw(path, query)
+        try:
+            async for _, body in client.paginate(path, msgspec.Raw, scan=True):
                 findings = tuple(f for f in _lint_page(body, checker) if f.code in rules)
                 yield (LintedObjects(findings=findings),)
-                token = msgspec.json.decode(body, type=_Page).metadata.more
-            except (PawlError, Unparsable, msgspec.DecodeError) as error:
-                name = path.rpartition("/")[2]
-                yield (UnavailableSource(where=f"live/{name}", why=str(error)),)
-                break
-            if not token:
-                break
-            query["continue"] = token
+        except (PawlError, Unparsable) as error:
+            yield (UnavailableSource(where=f"live/{path.rpartition('/')[2]}", why=str(error)),)
 
 
 def _lint_page(body: bytes, checker: ManifestChecker) -> Iterator[LintFinding]:

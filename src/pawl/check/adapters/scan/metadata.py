@@ -15,23 +15,14 @@ from pawl.check.adapters.scan.discovery import Resource
 from pawl.check.scan.api_verdicts import ApiVerdicts
 from pawl.check.scan.facts import AppliedManifest, ManagedFieldsEntry, ScannedObject
 from pawl.check.scan.objects import ANNOTATIONS, LAST_APPLIED
-from pawl.core.adapters.kube.client import GONE, KubeClient, KubeRefused
-from pawl.core.adapters.kube.objects import METADATA_LIST, ListMeta
-from pawl.core.model.errors import Unreachable
-
-FIRST_PAGE_LIMIT, MAX_PAGE_LIMIT, MIN_PAGE_LIMIT = 100, 1000, 10
-PAGE_BYTES = 2_000_000
-"""Target size of a Kubernetes list response, in bytes. The page limit adapts to the object size in
-the previous page, so that large annotations do not increase memory use."""
+from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.objects import METADATA_LIST
+from pawl.core.model.kube.api_common import ApiStruct
 
 _LAST_APPLIED_FIELD_KEY = f'"f:{LAST_APPLIED}"'.encode()
 
 
-class _Part(msgspec.Struct, frozen=True, gc=False, rename="camel"):
-    pass
-
-
-class _Annotations(_Part, frozen=True, gc=False):
+class _Annotations(ApiStruct, frozen=True):
     last_applied: str = field(name=ANNOTATIONS[0], default="")
     kapp: str = field(name=ANNOTATIONS[1], default="")
     pawl_owner: str = field(name="pawl.dev/owner", default="")
@@ -42,7 +33,7 @@ class _Annotations(_Part, frozen=True, gc=False):
     argo: str = field(name="argocd.argoproj.io/tracking-id", default="")
 
 
-class _Labels(_Part, frozen=True, gc=False):
+class _Labels(ApiStruct, frozen=True):
     pawl_owner: str = field(name="pawl.dev/owner", default="")
     owner: str = field(name="owner", default="")
     team: str = field(name="team", default="")
@@ -50,7 +41,7 @@ class _Labels(_Part, frozen=True, gc=False):
     flux_namespace: str = field(name="kustomize.toolkit.fluxcd.io/namespace", default="")
 
 
-class _Managed(_Part, frozen=True, gc=False):
+class _Managed(ApiStruct, frozen=True):
     manager: str = ""
     operation: str = ""
     api_version: str = ""
@@ -59,7 +50,7 @@ class _Managed(_Part, frozen=True, gc=False):
     fields: msgspec.Raw = field(name="fieldsV1", default=msgspec.Raw(b""))
 
 
-class _Meta(_Part, frozen=True, gc=False):
+class _Meta(ApiStruct, frozen=True):
     name: str = ""
     namespace: str = ""
     annotations: _Annotations | None = None
@@ -69,16 +60,8 @@ class _Meta(_Part, frozen=True, gc=False):
     finalizers: tuple[str, ...] | None = None
 
 
-class _Object(_Part, frozen=True, gc=False):
+class _Object(ApiStruct, frozen=True):
     metadata: _Meta
-
-
-class _Page(_Part, frozen=True, gc=False):
-    items: tuple[_Object, ...] | None = None
-    metadata: ListMeta = ListMeta()
-
-
-_PAGE = msgspec.json.Decoder(_Page)
 
 
 async def list_pages(
@@ -86,36 +69,12 @@ async def list_pages(
 ) -> AsyncIterator[tuple[int, list[ScannedObject]]]:
     """List a resource, and yield each page's object count and the objects relevant to the scan.
 
-    If a continue token has expired, the request is retried once with the new token from the error
-    response.
-
     Raises:
         PawlError: A request failed, or its response could not be decoded.
     """
-    query, renewed = {"limit": str(FIRST_PAGE_LIMIT)}, False
-    while True:
-        try:
-            body = await client.raw(resource.path, query, accept=METADATA_LIST)
-        except KubeRefused as error:
-            token = error.failure.metadata.more
-            if error.code != GONE or renewed or not token:
-                raise
-            query["continue"], renewed = token, True
-            continue
-        renewed = False
-        try:
-            page = _PAGE.decode(body)
-        except msgspec.DecodeError as error:
-            raise Unreachable(f"cannot decode the list of {resource.name}: {error}") from error
+    async for page, _ in client.paginate(resource.path, _Object, accept=METADATA_LIST, scan=True):
         items = page.items or ()
         yield len(items), [s for o in items if (s := _to_fact(o.metadata, resource, verdicts))]
-        if not page.metadata.more:
-            return
-        limit = PAGE_BYTES * max(len(items), 1) // max(len(body), 1)
-        query = {
-            "limit": str(min(max(limit, MIN_PAGE_LIMIT), MAX_PAGE_LIMIT)),
-            "continue": page.metadata.more,
-        }
 
 
 def _to_fact(meta: _Meta, resource: Resource, verdicts: ApiVerdicts) -> ScannedObject | None:

@@ -16,6 +16,7 @@ from pawl.check.scan.storage_versions import AtRiskResource
 from pawl.core.adapters.etcd.gateway import Gateway, RangePage
 from pawl.core.model.errors import PawlError, Unreachable
 from pawl.core.model.facts.flags import value_of
+from pawl.core.model.json_input import decode_json
 
 PAGE_LIMIT = 200
 MAX_EXAMPLES = 3
@@ -154,7 +155,7 @@ def stored_api_version(value: bytes) -> str:
             raise UnknownStorageVersion("the value is not valid protobuf") from error
     if value.startswith(b"{"):
         try:
-            return msgspec.json.decode(value, type=_TypeMeta).api_version
+            return decode_json(value, _TypeMeta).api_version
         except msgspec.DecodeError as error:
             raise UnknownStorageVersion("the value is not valid JSON") from error
     if value.startswith(ENCRYPTED):

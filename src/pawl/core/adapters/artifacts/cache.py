@@ -32,6 +32,7 @@ import psutil
 from pawl.core.adapters.artifacts.catalog import Platform
 from pawl.core.adapters.files import copy_hashed, flock, remove_tree, sha256_of, write_atomic
 from pawl.core.model.errors import ArtifactError
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.packages import PackageInfo
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifact, ArtifactFile, Download
@@ -117,7 +118,7 @@ class Cache:
         """Return a cached artifact after verifying all its binaries, or a `CacheMiss`."""
         path = self._entry_path(component, str(version), str(platform))
         try:
-            entry = msgspec.json.decode(path.read_bytes(), type=Entry)
+            entry = decode_json(path.read_bytes(), Entry)
         except FileNotFoundError:
             return CacheMiss()
         except (OSError, msgspec.MsgspecError) as error:
@@ -206,7 +207,7 @@ class Cache:
         listed = []
         for path in self._index.glob("*/*/*.json"):
             try:
-                entry = msgspec.json.decode(path.read_bytes(), type=Entry)
+                entry = decode_json(path.read_bytes(), Entry)
                 used = path.stat().st_mtime
             except (OSError, msgspec.MsgspecError):
                 continue

@@ -13,6 +13,7 @@ from pathlib import Path
 import msgspec
 
 from pawl.core.adapters.files import write_atomic
+from pawl.core.model.json_input import decode_json
 
 RETRY_AFTER_SECONDS = 300.0
 """Seconds to wait before contacting an unreachable artifact source again."""
@@ -44,7 +45,7 @@ class ReachabilityCache:
 
     def _read(self) -> dict[str, float]:
         try:
-            return msgspec.json.decode(self._path.read_bytes(), type=dict[str, float])
+            return decode_json(self._path.read_bytes(), dict[str, float])
         except (OSError, msgspec.MsgspecError):
             return {}
 

@@ -12,6 +12,8 @@ from collections.abc import Awaitable, Callable
 
 import msgspec
 
+from pawl.core.model.json_input import decode_json
+
 ReadBytes = Callable[[int, int], Awaitable[bytes]]
 """Returns the bytes of a file, given an offset and a length."""
 
@@ -61,7 +63,7 @@ async def read_database(read: ReadBytes) -> Database:
         newest = max(await tree.entries(buckets[b"key"], last_leaf=True), default=b"")
         compacted = (await tree.entries(buckets[b"meta"])).get(b"scheduledCompactRev", b"")
         stored = (await tree.entries(buckets[b"members"])).values()
-        urls = {url for m in stored for url in msgspec.json.decode(m, type=_Member).peer_urls}
+        urls = {url for m in stored for url in decode_json(m, _Member).peer_urls}
     except (struct.error, LookupError, OverflowError, msgspec.DecodeError) as error:
         raise ValueError("it is truncated or corrupt") from error
     key_revision = int.from_bytes(newest[:8])

@@ -29,6 +29,7 @@ from pawl.core.kubeconfig.tls import etcd_context
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts import compaction
 from pawl.core.model.facts.cluster import Certificate
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.settings.access import EtcdConfig
 
 S = TypeVar("S", bound=msgspec.Struct)
@@ -133,7 +134,6 @@ class _Error(_Message, frozen=True, kw_only=True):
     error: Any = ""
 
 
-_LINE = msgspec.json.Decoder(_Line)
 BUSY = (408, 499, 503, 504)
 """HTTP statuses of the gRPC codes Canceled, Unavailable and DeadlineExceeded, which etcd returns
 for "no leader", "leader changed" and "request timed out" (api/v3rpc/rpctypes/error.go)."""
@@ -309,7 +309,10 @@ class Gateway:
 
     @staticmethod
     def _chunk(url: str, line: bytes) -> bytes:
-        decoded = _LINE.decode(line)
+        try:
+            decoded = decode_json(line, _Line)
+        except msgspec.DecodeError as error:
+            raise Unreachable(f"etcd at {url} sent a malformed snapshot: {error}") from error
         if decoded.result is None:
             raise Unreachable(f"etcd at {url} aborted the snapshot: {decoded.error}")
         return decoded.result.blob
@@ -342,7 +345,7 @@ class Gateway:
     @staticmethod
     def _raise_error(url: str, response: httpx2.Response) -> None:
         try:
-            body = msgspec.json.decode(response.content, type=_Error)
+            body = decode_json(response.content, _Error)
             text = body.message or str(body.error)
         except msgspec.DecodeError:
             text = f"HTTP {response.status_code}"
@@ -358,7 +361,7 @@ class Gateway:
     def _decode(url: str, response: httpx2.Response, response_type: type[S]) -> S:
         try:
             # strict=False: the gateway's numbers are strings.
-            return msgspec.json.decode(response.content, type=response_type, strict=False)
+            return decode_json(response.content, response_type, strict=False)
         except msgspec.DecodeError as error:
             raise Unreachable(f"etcd at {url} returned an invalid response: {error}") from error
 

@@ -12,6 +12,7 @@ import msgspec
 
 from pawl.core.adapters.call_log import log_exit
 from pawl.core.model.errors import StepFailed
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.text import single_line
 from pawl.core.ports.etcd import Snapshot
 
@@ -33,7 +34,7 @@ async def restore_locally(snapshot: Snapshot, tool: Path, timeout: float) -> str
         ):
             await _run(tool, "restore", str(snapshot.path), f"--data-dir={directory}/data")
             output = await _run(tool, "status", f"{directory}/data/member/snap/db", "-w", "json")
-        status = msgspec.json.decode(output, type=_Status)
+        status = decode_json(output, _Status)
     except (OSError, msgspec.DecodeError) as error:
         raise StepFailed(
             f"the test restore of {snapshot.path} failed: {str(error) or 'timed out'}. Check the "

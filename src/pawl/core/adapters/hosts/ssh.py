@@ -10,7 +10,6 @@ lock, which makes the epoch check and the change atomic (see guard.sh).
 from __future__ import annotations
 
 import hashlib
-import json
 import logging
 import math
 import posixpath
@@ -25,6 +24,7 @@ import anyio
 from pawl.core.adapters.hosts import hashing, scripts, v2_store
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.remote_output import RemoteResult
+from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.model.errors import (
     CheckExpired,
     Fenced,
@@ -34,6 +34,7 @@ from pawl.core.model.errors import (
     Unreachable,
 )
 from pawl.core.model.facts.etcd_settings import EtcdSettings
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.text import single_line
@@ -329,8 +330,9 @@ class SshHosts:
         finally:
             with anyio.CancelScope(shield=True):  # clean up even on cancellation
                 await self.guarded(host, epoch, "remove", directory)
-        status = json.loads(output)
-        revision, keys = int(status["revision"]), int(status["totalKey"])
+        with parsing_output_of(host):
+            status = decode_json(output)
+            revision, keys = int(status["revision"]), int(status["totalKey"])
         if revision < expected_revision or keys == 0:
             raise StepFailed(
                 f"the snapshot restored on {host} contains {keys} keys at revision {revision}, "

@@ -27,7 +27,7 @@ from pawl.core.adapters.bounded import (
 )
 from pawl.core.adapters.deadlines import describe_request_failure, http_timeout
 from pawl.core.adapters.kube.list_cache import ListCache
-from pawl.core.adapters.kube.objects import Failure, IgnoredResponse, Page
+from pawl.core.adapters.kube.objects import Failure, IgnoredResponse, Page, ScanPage
 from pawl.core.adapters.kube.transport import KubeTransport
 from pawl.core.adapters.kube.watch_cache import WatchCache
 from pawl.core.adapters.served_certificate import served_certificate
@@ -38,12 +38,14 @@ from pawl.core.kubeconfig.files import kubeconfig_error
 from pawl.core.kubeconfig.login import Login
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.cluster import Certificate
+from pawl.core.model.json_input import decode_json
 
 T = TypeVar("T")
 JSON = "application/json"
 PAGE_SIZE = 500
-DECODE_ERRORS = (msgspec.DecodeError, RecursionError)
-"""The exceptions raised for a response that is not the expected JSON or is nested too deeply."""
+SCAN_PAGE_BYTES = 2_000_000
+"""The target size of a page in a scan, so that large annotations do not increase memory use."""
+FIRST_SCAN_LIMIT, MIN_SCAN_LIMIT, MAX_SCAN_LIMIT = 100, 10, 1000
 BUSY_SECONDS = 1.0
 BUSY = (408, 429, 500, 502, 503, 504)
 """HTTP statuses of transient errors. An API server returns 500 for most etcd errors and for
@@ -246,7 +248,7 @@ class KubeClient:
     async def raw_pages(self, path: str) -> AsyncIterator[tuple[list[bytes], str]]:
         """Yield each page of a Kubernetes list as undecoded objects, with the resourceVersion from
         which a watch can start."""
-        async for page in self._pages(path, msgspec.Raw, None):
+        async for page, _ in self.paginate(path, msgspec.Raw):
             yield [bytes(o) for o in page.items or ()], page.metadata.resource_version
 
     async def pages(
@@ -269,24 +271,47 @@ class KubeClient:
                 yield batch
                 await anyio.lowlevel.checkpoint()
             return
-        async for page in self._pages(path, item, params, accept):
+        async for page, _ in self.paginate(path, item, params, accept):
             yield page.items or ()
 
-    async def _pages(
-        self, path: str, item: type[T], params: Mapping[str, str] | None, accept: str = JSON
-    ) -> AsyncIterator[Page[T]]:
-        decoder = msgspec.json.Decoder(Page[item])  # type: ignore[valid-type]
-        query = {"limit": str(PAGE_SIZE), **(params or {})}
+    async def paginate(
+        self,
+        path: str,
+        item: type[T],
+        params: Mapping[str, str] | None = None,
+        accept: str = JSON,
+        *,
+        scan: bool = False,
+    ) -> AsyncIterator[tuple[Page[T], bytes]]:
+        """Yield each page of a Kubernetes list, both decoded and as the response body.
+
+        Args:
+            scan: Whether this is a long list of arbitrary objects. The page limit then adapts to
+                their size, and an expired continue token is replaced once by the token in the
+                error. The pages are then not a consistent snapshot, so a drain or a watch must not
+                use this.
+
+        Raises:
+            KubeRefused: The API rejected a request.
+            Unreachable: The API did not respond, or a response could not be decoded.
+        """
+        kind: Any = ScanPage if scan else Page
+        query = {"limit": str(FIRST_SCAN_LIMIT if scan else PAGE_SIZE), **(params or {})}
         while True:
-            body = await self.raw(path, query, accept=accept)
             try:
-                page = decoder.decode(body)
-            except DECODE_ERRORS as error:
-                raise Unreachable(f"cannot parse the API's response to {path}: {error}") from error
-            yield page
+                body = await self.raw(path, query, accept=accept)
+            except KubeRefused as error:
+                if not (scan and error.code == GONE and (token := error.failure.metadata.more)):
+                    raise
+                body = await self.raw(path, query | {"continue": token}, accept=accept)
+            page: Page[T] = self._decode(path, body, kind[item])
+            yield page, body
             if not page.metadata.more:
                 return
             query["continue"] = page.metadata.more
+            if scan:
+                limit = SCAN_PAGE_BYTES * max(len(page.items or ()), 1) // len(body)
+                query["limit"] = str(min(max(limit, MIN_SCAN_LIMIT), MAX_SCAN_LIMIT))
 
     async def send(
         self,
@@ -402,7 +427,7 @@ class KubeClient:
     @staticmethod
     def _raise_error(path: str, response: httpx2.Response) -> None:
         try:
-            failure = msgspec.json.decode(response.content, type=Failure)
+            failure = decode_json(response.content, Failure)
         except msgspec.DecodeError:
             failure = Failure(message=response.text.strip()[:300])
         message = failure.message or f"HTTP {response.status_code}"
@@ -415,8 +440,8 @@ class KubeClient:
     @staticmethod
     def _decode(path: str, body: bytes, kind: type[T]) -> T:
         try:
-            return msgspec.json.decode(body, type=kind)
-        except DECODE_ERRORS as error:
+            return decode_json(body, kind)
+        except msgspec.DecodeError as error:
             raise Unreachable(f"cannot parse the API's response to {path}: {error}") from error
 
     async def aclose(self) -> None:

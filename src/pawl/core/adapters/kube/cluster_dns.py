@@ -101,7 +101,7 @@ def socket_address(address: str, port: int = DNS_PORT) -> str:
 def _image(pod: _Pod) -> str:
     """Return the pod's CoreDNS image, or "". A kubelet can create mirror pods with any labels, so
     their images must not run on other nodes."""
-    if "kubernetes.io/config.mirror" in (pod.metadata.annotations or {}):
+    if pod.metadata.is_mirror_pod:
         return ""
     return next((c.image for c in pod.spec.containers or () if "coredns" in c.name + c.image), "")
 

@@ -18,10 +18,11 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
-from pawl.core.adapters.kube.client import DECODE_ERRORS, KubeClient
+from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.objects import METADATA_LIST, Chart
 from pawl.core.adapters.kube.paths import segment
 from pawl.core.model.errors import PawlError
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.kube.api_common import BriefMeta
 
 Storage = Literal["Secret", "ConfigMap"]
@@ -179,8 +180,8 @@ def unpack(payload: str, *, encoded: bool) -> Release:
             data = unzip.decompress(data, MAX_RELEASE_BYTES)
             if not unzip.eof:
                 raise ValueError(f"it is truncated, or larger than {MAX_RELEASE_BYTES:,} bytes")
-        return msgspec.json.decode(data, type=Release)
-    except (binascii.Error, zlib.error, *DECODE_ERRORS) as error:
+        return decode_json(data, Release)
+    except (binascii.Error, zlib.error, msgspec.DecodeError) as error:
         raise ValueError(str(error)) from None
 
 

@@ -11,6 +11,7 @@ from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.objects import LeaseObject, micro_time
 from pawl.core.model.errors import UnexpectedState
 from pawl.core.model.facts.groups import GroupProgress
+from pawl.core.model.json_input import decode_json
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.lease import LEASES, NAME, NAMESPACE, LeaseRecord
 
@@ -72,7 +73,7 @@ class ApiLease:
 def _record(lease: LeaseObject) -> LeaseRecord:
     spec, text = lease.spec, (lease.metadata.annotations or {}).get(PROGRESS, "[]")
     try:
-        progress = msgspec.json.decode(text, type=tuple[GroupProgress, ...])
+        progress = decode_json(text, tuple[GroupProgress, ...])
     except msgspec.DecodeError as error:
         raise UnexpectedState(
             f"the annotation {PROGRESS} of the Lease {NAMESPACE}/{NAME} is invalid ({error}). "

@@ -20,7 +20,8 @@ from contextlib import contextmanager, suppress
 
 import msgspec
 
-from pawl.core.adapters.kube.objects import METADATA_LIST, Chart, ListMeta
+from pawl.core.adapters.kube.objects import METADATA_LIST, Chart, Page
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.kube.kinds import PATHS
 
 _CONFIG_MAPS_PATH = PATHS["ConfigMap"]
@@ -33,11 +34,6 @@ Key = tuple[str, str, str, str]
 
 class _MetadataOnly(msgspec.Struct, frozen=True):
     metadata: msgspec.Raw
-
-
-class _Page(msgspec.Struct, frozen=True):
-    items: tuple[_MetadataOnly, ...] | None = None
-    metadata: ListMeta = ListMeta()
 
 
 class ListCache:
@@ -95,7 +91,7 @@ class ListCache:
             body = await fetch("application/json")
             if path == _CONFIG_MAPS_PATH:
                 with suppress(msgspec.DecodeError):  # the caller reports the decoding error
-                    metadata_page = msgspec.json.encode(msgspec.json.decode(body, type=_Page))
+                    metadata_page = msgspec.json.encode(decode_json(body, Page[_MetadataOnly]))
                     self._metadata_pages[key] = zlib.compress(metadata_page, _COMPRESSION_LEVEL)
             else:
                 self._full_pages[key] = zlib.compress(body, _COMPRESSION_LEVEL)

@@ -1,102 +1,133 @@
-"""Reads the versions, flags and status of a node's static pods from their mirror pods.
+"""Reads the versions, flags and status of static pods from their mirror pods.
 
 The kubelet creates a mirror pod for each static pod. Installers label them differently, so a
-component is recognized by its command line or its container name.
+component is recognized by its command line or its container name. All functions can raise
+`Unreachable` or `KubeRefused`.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 
 from msgspec import field
+from msgspec.structs import replace
 
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.formats.host_config.units import component_of, flags_of
-from pawl.core.model.facts.cluster import Installed
+from pawl.core.model.facts.add_ons import from_instances
+from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller, EtcdMember, Installed
 from pawl.core.model.facts.images import digest_of, version_of
-from pawl.core.model.kube.api_common import ApiStruct, MetaPart
+from pawl.core.model.facts.workloads import AddOn
+from pawl.core.model.kube.api_pods import ContainerPart, ContainerStatusPart, PodPart, PodStatusPart
 from pawl.core.model.settings.layout import STATIC_PODS
 from pawl.core.model.text import single_line
 
-PODS = "/api/v1/namespaces/kube-system/pods"
-MIRROR = "kubernetes.io/config.mirror"
+_CONTROL_PLANE = {"labelSelector": "tier=control-plane"}
+"""Selects kubeadm's static pods (cmd/kubeadm/app/util/staticpod)."""
 _REFERENCE = re.compile(r"\$\((\w+)\)")
 
 
-class _FieldRef(ApiStruct, frozen=True):
-    field_path: str = ""
-
-
-class _ValueSource(ApiStruct, frozen=True):
-    field_ref: _FieldRef = _FieldRef()
-
-
-class _Variable(ApiStruct, frozen=True):
-    name: str = ""
-    value_from: _ValueSource = _ValueSource()
-
-
-class _Container(ApiStruct, frozen=True):
-    name: str = ""
-    image: str = ""
-    command: tuple[str, ...] = ()
-    args: tuple[str, ...] = ()
-    env: tuple[_Variable, ...] = ()
-
-
-class _Spec(ApiStruct, frozen=True):
-    node_name: str = ""
-    containers: tuple[_Container, ...] = ()
-    termination_grace_period_seconds: float | None = None
-
-
-class _ContainerStatus(ApiStruct, frozen=True):
+class _ContainerStatus(ContainerStatusPart, frozen=True, kw_only=True):
     name: str = ""
     ready: bool = False
-    restart_count: int = 0
     image_id: str = field(name="imageID", default="")
 
 
-class _Status(ApiStruct, frozen=True):
+class _Status(PodStatusPart, frozen=True, kw_only=True):
     host_ip: str = field(name="hostIP", default="")
-    container_statuses: tuple[_ContainerStatus, ...] = ()
+    containers: tuple[_ContainerStatus, ...] = field(name="containerStatuses", default=())
 
 
-class _Pod(ApiStruct, frozen=True):
-    metadata: MetaPart = MetaPart()
-    spec: _Spec = _Spec()
+class _Pod(PodPart, frozen=True, kw_only=True):
     status: _Status = _Status()
 
 
-class _PodList(ApiStruct, frozen=True):
-    items: tuple[_Pod, ...] | None = None
-
-
 async def static_pods_on(client: KubeClient, node: str) -> tuple[Installed, ...]:
-    """Return the etcd and control plane components that run as static pods on a node.
-
-    Raises `Unreachable` or `KubeRefused`.
-    """
+    """Return the etcd and control plane components that run as static pods on a node."""
     # Resource version 0 selects the API server's watch cache, which has an index by node.
     query = {"fieldSelector": f"spec.nodeName={node}", "resourceVersion": "0"}
-    found: dict[str, Installed] = {}
-    for pod in (await client.get(PODS, _PodList, query)).items or ():
-        if pod.spec.node_name != node or MIRROR not in (pod.metadata.annotations or {}):
+    found = await _components(client, query)
+    return tuple(_installed(c, *found[node, c]) for c in STATIC_PODS if (node, c) in found)
+
+
+async def with_static_pods(client: KubeClient, state: ClusterState) -> ClusterState:
+    """Return `state` with the etcd members, API servers and controllers that have kubeadm's label.
+
+    The state is unchanged if no API server has such a mirror pod.
+    """
+    members, servers, controllers = [], [], []
+    for (node, name), (pod, container) in (await _components(client, _CONTROL_PLANE)).items():
+        version, ready = version_of(container.image) or None, pod.status.ready
+        if name == "etcd":
+            members.append(
+                EtcdMember(
+                    name=node,
+                    host=node,
+                    member_id="",
+                    client_url="",
+                    version=version,
+                    healthy=ready,
+                )
+            )
+        elif name == "kube-apiserver":
+            servers.append(ApiServer(host=node, url="", version=version, ready=ready))
+        else:
+            controllers.append(
+                Controller(component=name, host=node, version=version, healthy=ready)
+            )
+    if not servers:
+        return state
+    return replace(
+        state, members=tuple(members), api_servers=tuple(servers), controllers=tuple(controllers)
+    )
+
+
+async def read_static_add_ons(client: KubeClient, workloads: Sequence[str]) -> list[AddOn]:
+    """Return an add-on for each "NAMESPACE/Pod/NAME" in `workloads` that has a mirror pod.
+
+    The kubelet names a mirror pod NAME-NODE, and makes the Node its owner.
+    """
+    found = []
+    for workload in workloads:
+        namespace, kind, name = workload.split("/")
+        if kind != "Pod":
             continue
-        for container in pod.spec.containers:
-            name = container.name
-            if name not in STATIC_PODS:
-                name = component_of((*container.command, *container.args))
-            if name in STATIC_PODS and (name not in found or name == container.name):
-                found[name] = _installed(name, pod, container)
-    return tuple(found[name] for name in STATIC_PODS if name in found)
+        instances = [
+            (tuple((c.name, c.image) for c in pod.spec.containers or ()), pod.status.ready)
+            for pod in await _mirror_pods(client, namespace, {})
+            if (owner := pod.metadata.controller)
+            and (owner.kind, pod.metadata.name) == ("Node", f"{name}-{owner.name}")
+        ]
+        if instances:
+            found.append(from_instances(workload, instances))
+    return found
 
 
-def _installed(component: str, pod: _Pod, container: _Container) -> Installed:
-    statuses = (s for s in pod.status.container_statuses if s.name == container.name)
+async def _mirror_pods(client: KubeClient, namespace: str, query: dict[str, str]) -> list[_Pod]:
+    pages = client.pages(f"/api/v1/namespaces/{namespace}/pods", _Pod, query)
+    return [pod async for page in pages for pod in page if pod.metadata.is_mirror_pod]
+
+
+async def _components(
+    client: KubeClient, query: dict[str, str]
+) -> dict[tuple[str, str], tuple[_Pod, ContainerPart]]:
+    """Return the mirror pod and the container of each component, by node and component name."""
+    found = {}
+    for pod in await _mirror_pods(client, "kube-system", query):
+        for container in pod.spec.containers or ():
+            is_named = container.name in STATIC_PODS
+            name = container.name if is_named else component_of(container.command_line)
+            if name in STATIC_PODS and (is_named or (pod.spec.node_name, name) not in found):
+                found[pod.spec.node_name, name] = pod, container
+    return found
+
+
+def _installed(component: str, pod: _Pod, container: ContainerPart) -> Installed:
+    statuses = (s for s in pod.status.containers if s.name == container.name)
     status, version = next(statuses, _ContainerStatus()), version_of(container.image)
     flags = _flags(component, container, pod.status.host_ip)
-    words = " ".join((*container.command, *container.args))
+    words = " ".join(container.command_line)
     return Installed(
         component=component,
         running_version=version,
@@ -107,20 +138,22 @@ def _installed(component: str, pod: _Pod, container: _Container) -> Installed:
         state="up" if status.ready else "starting",
         restarts=status.restart_count,
         pod=True,
-        grace=pod.spec.termination_grace_period_seconds,
+        grace=pod.spec.grace,
         logs=f"kubectl -n kube-system logs {pod.metadata.name}",
     )
 
 
-def _flags(component: str, container: _Container, address: str) -> tuple[str, ...]:
+def _flags(component: str, container: ContainerPart, address: str) -> tuple[str, ...]:
     """Return a container's flags with the node's address filled in. Other environment variables
     stay unexpanded, because their values are unknown or may be secret."""
     values = {
         variable.name: address
-        for variable in container.env
-        if address and variable.value_from.field_ref.field_path in ("status.hostIP", "status.podIP")
+        for variable in container.env or ()
+        if address
+        and variable.value_from
+        and variable.value_from.field_ref.field_path in ("status.hostIP", "status.podIP")
     }
-    words = [((word, 0), "") for word in (*container.command, *container.args)]
+    words = [((word, 0), "") for word in container.command_line]
     return tuple(
         _REFERENCE.sub(lambda found: values.get(found[1], found[0]), use.flag)
         for use in flags_of(component, words)

@@ -1,7 +1,7 @@
 """Structs for data that only the live Kubernetes API returns: lists, errors, Leases and status.
 
 Pods, nodes, PDBs and webhooks also appear in manifests, so their structs are in
-`pawl.core.drain.inventory` (`api_pods`, `api_objects`), together with the common fields
+`pawl.core.model.kube` (`api_pods`, `api_objects`), together with the common fields
 (`api_common`).
 """
 
@@ -86,6 +86,12 @@ class Page(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
 
     items: tuple[T, ...] | None
     metadata: ListMeta = ListMeta()
+
+
+class ScanPage(Page[T], frozen=True, kw_only=True):
+    """One page of a list from any API. An aggregated API may omit `items` from an empty list."""
+
+    items: tuple[T, ...] | None = None
 
 
 class Usage(ApiStruct, frozen=True, kw_only=True):

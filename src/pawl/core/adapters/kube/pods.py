@@ -20,7 +20,6 @@ from pawl.core.ports.kube import CRASH_LOOP_SECONDS, Pod
 from pawl.core.ports.watch import WatchedNode
 
 CORDONED_BY = "pawl.dev/cordoned-by"
-MIRROR = "kubernetes.io/config.mirror"
 
 
 def workload_of(meta: MetaPart) -> str:
@@ -42,7 +41,7 @@ def pod_of(pod: MovingPod) -> Pod:
         uid=pod.metadata.uid,
         node=pod.spec.node_name,
         owner=f"{owner.kind}/{owner.name}" if owner else "",
-        mirror=MIRROR in annotations,
+        mirror=pod.metadata.is_mirror_pod,
         ready=pod.status.ready,
         pending=pod.status.phase == "Pending",
         terminating=pod.metadata.deleted is not None,

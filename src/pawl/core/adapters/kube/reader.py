@@ -12,10 +12,10 @@ from typing import Protocol, TypeVar
 import msgspec
 
 from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.mirror_pods import read_static_add_ons
 from pawl.core.adapters.kube.objects import LeaseObject, WorkloadObject
 from pawl.core.adapters.kube.pods import CORDONED_BY
 from pawl.core.adapters.kube.rollouts import as_add_on
-from pawl.core.adapters.kube.static_add_ons import read_static_add_ons
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import ClusterState, Node, Unread
 from pawl.core.model.facts.markers import SCALE_DOWN_PREVIOUS

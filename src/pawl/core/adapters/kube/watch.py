@@ -29,12 +29,13 @@ from pawl.core.adapters.kube.applications import (
     controller_of,
     endpoints_of,
 )
-from pawl.core.adapters.kube.client import DECODE_ERRORS, GONE, KubeClient, KubeRefused
+from pawl.core.adapters.kube.client import GONE, KubeClient, KubeRefused
 from pawl.core.adapters.kube.objects import ApiServiceObject, Attachment, EndpointSlice, Failure
 from pawl.core.adapters.kube.pods import node_of, pod_of
 from pawl.core.adapters.kube.watch_cache import ObjectIdentity
 from pawl.core.formats.workloads.collector import KIND_SCHEMAS
 from pawl.core.model.errors import Unreachable
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.kube.api_objects import BudgetPart, NodePart
 from pawl.core.model.kube.api_pods import MovingPod
 from pawl.core.model.kube.kinds import PATHS
@@ -223,8 +224,8 @@ class _Watch:
             async with aclosing(stream) as lines:
                 async for line in lines:
                     received_event = True
-                    self._handle_event(msgspec.json.decode(line, type=_Event))
-        except DECODE_ERRORS as error:
+                    self._handle_event(decode_json(line, _Event))
+        except msgspec.DecodeError as error:
             raise Unreachable(f"invalid watch event from {self._path}: {error}") from error
         finally:
             for timer in timers:
@@ -234,10 +235,10 @@ class _Watch:
 
     def _handle_event(self, event: _Event) -> None:
         if event.type == "ERROR":
-            failure = msgspec.json.decode(event.object, type=Failure)
+            failure = decode_json(event.object, Failure)
             message = f"the API ended the watch of {self._path}: {failure.message}"
             raise KubeRefused(message, failure.code, failure)
-        version = msgspec.json.decode(event.object, type=ObjectIdentity).metadata.resource_version
+        version = decode_json(event.object, ObjectIdentity).metadata.resource_version
         is_deleted, item = event.type == "DELETED", bytes(event.object)
         was_lost, self._is_lost = self._cache.mark_current(self._path), False
         if event.type == "BOOKMARK":
@@ -253,4 +254,4 @@ class _Watch:
     def _item(self, item: bytes) -> WatchedObject:
         assert self._reported_kind is not None
         _, struct, convert = self._reported_kind
-        return convert(msgspec.json.decode(item, type=struct))
+        return convert(decode_json(item, struct))

@@ -20,6 +20,8 @@ from collections.abc import Iterator
 import anyio
 import msgspec
 
+from pawl.core.model.json_input import decode_json
+
 _COMPRESSION_LEVEL = 1
 
 
@@ -117,4 +119,4 @@ class WatchCache:
 
 
 def _key(item: bytes) -> str:
-    return msgspec.json.decode(item, type=ObjectIdentity).key
+    return decode_json(item, ObjectIdentity).key

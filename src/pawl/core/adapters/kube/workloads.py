@@ -20,6 +20,7 @@ from pawl.core.adapters.kube.paths import segment
 from pawl.core.adapters.kube.watch_cache import ObjectIdentity
 from pawl.core.formats.workloads.collector import KIND_SCHEMAS, WorkloadCollector
 from pawl.core.model.errors import PawlError
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.kube.facts import Service, Workloads
 from pawl.core.model.kube.kinds import OPTIONAL, PATHS
 
@@ -112,9 +113,9 @@ def _decode_custom_resources(
     """
     for item in items:
         try:
-            yield msgspec.json.decode(item, type=KIND_SCHEMAS[kind])
+            yield decode_json(item, KIND_SCHEMAS[kind])
         except msgspec.ValidationError as error:
-            named = msgspec.json.decode(item, type=ObjectIdentity)
+            named = decode_json(item, ObjectIdentity)
             gatherer.unread(f"{kind} {named.key}", str(error), named.metadata.namespace)
 
 

@@ -20,6 +20,7 @@ from pawl.core.adapters.kubeadm import cluster, commands
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts import flags, kubeadm_flags
 from pawl.core.model.facts.add_ons import KubeadmName
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.settings.layout import KUBELET_CONFIG, LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.version import Minor, parse_reported_version
@@ -87,7 +88,7 @@ class LiveKubeadm:
             await self._hosts.write_file(host, record, text, current.decode(), epoch)
             text = current.decode()
         try:
-            settings = msgspec.json.decode(text, type=cluster.AddOnSettings)
+            settings = decode_json(text, cluster.AddOnSettings)
         except msgspec.DecodeError as error:
             raise StepFailed(
                 f"{record} on {host} is damaged: {error}. Delete it, then run `pawl run`."

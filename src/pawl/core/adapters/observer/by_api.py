@@ -6,9 +6,9 @@ from __future__ import annotations
 import msgspec
 
 from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.mirror_pods import with_static_pods
 from pawl.core.adapters.kube.objects import VersionInfo
 from pawl.core.adapters.kube.reader import KubeReader
-from pawl.core.adapters.kube.static_pods import with_static_pods
 from pawl.core.model.facts.cluster import ApiServer, ClusterState
 from pawl.core.model.version import parse_reported_version
 from pawl.core.ports.clock import Clock

@@ -14,6 +14,7 @@ import msgspec
 
 from pawl.core.adapters.prometheus.http import Http
 from pawl.core.model.errors import Unreachable
+from pawl.core.model.json_input import decode_json
 from pawl.core.ports.silences import Matcher, Silence
 
 
@@ -92,6 +93,6 @@ class AlertmanagerSilences:
                 f"{server} rejected the request (HTTP {response.status_code}): {body}"
             )
         try:
-            return msgspec.json.decode(response.content, type=into)
+            return decode_json(response.content, into)
         except msgspec.DecodeError as error:
             raise Unreachable(f"{server} returned an invalid response: {error}") from error

@@ -21,6 +21,7 @@ import msgspec
 
 from pawl.core.adapters.prometheus.http import Http
 from pawl.core.model.errors import Unreachable
+from pawl.core.model.json_input import decode_json
 from pawl.core.ports.metrics import MetricsRefused
 from pawl.core.verify.analysis.promql import add_matchers
 from pawl.core.verify.analysis.series import Series, finite
@@ -89,7 +90,7 @@ class PrometheusMetrics:
     ) -> D:
         response = await self._http.request(method, path, form=form)
         try:
-            envelope = msgspec.json.decode(response.content, type=_Envelope)
+            envelope = decode_json(response.content, _Envelope)
         except msgspec.DecodeError as error:
             if response.status_code != 200:
                 self._raise_error(response, f"HTTP {response.status_code}")
@@ -111,7 +112,7 @@ class PrometheusMetrics:
                 f"{partial[0][:MAX_ERROR_CHARACTERS]}"
             )
         try:
-            return msgspec.json.decode(envelope.data, type=into, strict=False)
+            return decode_json(envelope.data, into, strict=False)
         except msgspec.DecodeError as error:
             raise Unreachable(
                 f"{self._http.server_name} at {self._http.url} returned an invalid response: "
@@ -141,10 +142,10 @@ class PrometheusMetrics:
 def _parse_series(data: _Data, server_name: str) -> tuple[Series, ...]:
     try:
         if data.kind == "scalar":
-            at, value = msgspec.json.decode(data.result, type=tuple[float, str])
+            at, value = decode_json(data.result, tuple[float, str])
             results: tuple[_Result, ...] = (_Result(value=(at, value)),)
         elif data.kind in ("vector", "matrix"):
-            results = msgspec.json.decode(data.result, type=tuple[_Result, ...])
+            results = decode_json(data.result, tuple[_Result, ...])
         else:
             raise MetricsRefused(f"the query returns a {data.kind}, not a numeric time series")
         series = []

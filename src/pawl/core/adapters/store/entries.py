@@ -8,6 +8,7 @@ import msgspec
 
 from pawl.core.model.errors import JournalLost, PawlError
 from pawl.core.model.events import AnyEvent, Detail, Event
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.plan import Plan, decode
 
 JOURNAL_FAILURE_ADVICE = (
@@ -37,7 +38,7 @@ def decode_event(journal: object, number: int, body: str) -> AnyEvent:
         return _EVENTS.decode(body)
     except msgspec.DecodeError as error:
         with suppress(msgspec.DecodeError):
-            header = msgspec.json.decode(body, type=_Header)
+            header = decode_json(body, _Header)
             if header.event in _DETAIL_TAGS:
                 return Detail(at=header.at, run=header.run)
         raise JournalLost(

@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from pawl.core.model.errors import PawlError
+from pawl.core.model.json_input import decode_json
 from pawl.core.ports.lock import Locked, LockRecord
 
 
@@ -65,7 +66,7 @@ class FileLock:
         """Return the details of the process that holds the lock or held it last, without acquiring
         the lock."""
         try:
-            return msgspec.json.decode(self.path.read_bytes(), type=LockRecord)
+            return decode_json(self.path.read_bytes(), LockRecord)
         except (msgspec.DecodeError, OSError):
             return LockRecord()
 
@@ -81,6 +82,6 @@ class FileLock:
 
 def _read_holder(fd: int) -> LockRecord:
     try:
-        return msgspec.json.decode(os.pread(fd, 4096, 0), type=LockRecord)
+        return decode_json(os.pread(fd, 4096, 0), LockRecord)
     except (msgspec.DecodeError, OSError):
         return LockRecord()

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from pawl.core.drain.execution.drain_messages import format_readiness
 from pawl.core.drain.execution.drain_order import WorkloadDrain
 from pawl.core.engine.context import Context
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.kube.owners import is_custom
 from pawl.core.model.run_state import NODE_BOUND
 from pawl.core.ports.kube import Pod, ReplicaStatus
@@ -54,7 +55,7 @@ def is_at_limit(ctx: Context, pod: Pod, settings: WorkloadDrain, status: Replica
 
 
 def _node_bound(ctx: Context) -> dict[str, int]:
-    return msgspec.json.decode(ctx.milestone(NODE_BOUND) or "{}", type=dict[str, int])
+    return decode_json(ctx.milestone(NODE_BOUND) or "{}", dict[str, int])
 
 
 def record_node_bound(ctx: Context, workload: str, ready: int) -> None:

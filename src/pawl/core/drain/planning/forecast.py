@@ -31,7 +31,7 @@ from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
 from pawl.core.model.facts.markers import is_cordoned_by_pawl
-from pawl.core.model.findings import Severity
+from pawl.core.model.findings import Severity, Subject
 from pawl.core.model.kube.facts import ZONE, Pod, Selector, Service, Workloads
 from pawl.core.model.planned_change import PlannedChange
 from pawl.core.model.settings.pace import Pace
@@ -361,6 +361,7 @@ def single_endpoint_obstacles(
             yield Obstacle(
                 code="PAWL-W121" if waits else "PAWL-W113",
                 subject=f"{service.namespace}/Service/{service.name}",
+                about=Subject("Service", service.name, service.namespace),
                 workload=pod.owner,
                 message=f"selects only one Ready pod of {pod.owner}, and has no endpoint while "
                 f"that pod {'waits for its node' if waits else 'moves'}.",

@@ -12,7 +12,7 @@ from typing import Literal
 from msgspec.structs import force_setattr, replace
 
 from pawl.core.model.downtime import DowntimeCause
-from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.findings import Finding, Severity, Subject
 
 Resolution = Literal["restart", "always-allow", "operator", "retry", "wait", ""]
 RESOLUTIONS: dict[Resolution, str] = {
@@ -63,7 +63,7 @@ class Obstacle(Finding, frozen=True, kw_only=True):
     """A problem that blocks or affects the drain of a workload.
 
     Attributes:
-        about: The pod, PDB, volume or webhook concerned, if any.
+        about: The pod, PDB, volume or webhook concerned. Defaults to the workload.
         subject: Its displayed name. Defaults to the workload.
         blocks_forever: Whether the problem would block `kubectl drain` forever.
         resolution: How the plan resolves the problem, or "" if it does not. Its description is
@@ -83,7 +83,8 @@ class Obstacle(Finding, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         if not self.subject:
             force_setattr(self, "subject", str(self.about) or self.workload)
-        force_setattr(self, "about", replace(self.about, part=self.workload))
+        about = self.about if str(self.about) else Subject.of_workload(self.workload)
+        force_setattr(self, "about", replace(about, part=self.workload))
         remedy = self.remedy or "No action is required."
         if self.resolution:
             prefix = f"The plan resolves it: {RESOLUTIONS[self.resolution]}. "

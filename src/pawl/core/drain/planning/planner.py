@@ -189,6 +189,7 @@ def _unknown_dependencies(annotations: Iterable[tuple[str, str]]) -> Iterable[Ob
         yield Obstacle(
             code="PAWL-W116",
             subject=workload,
+            about=Subject.of_workload(workload),
             message=message,
             remedy="Correct the annotation. Its format is namespace/Kind/name.",
             severity=Severity.WARNING,

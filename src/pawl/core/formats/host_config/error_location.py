@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 
-from pawl.core.model.facts.host_config import HostUse, file_location
+from pawl.core.model.facts.host_config import HostUse
+from pawl.core.model.findings import Location
 
 _FLAG = re.compile(r"--([a-z][a-z0-9-]+)")
 _WORD = re.compile(r"[A-Za-z][A-Za-z0-9]{3,}")
@@ -22,21 +23,21 @@ def locate_error(use: HostUse, component: str, error_message: str) -> str:
     for name in _FLAG.findall(error_message):
         for flag in flags:
             if flag.name == name:
-                return file_location(use.host, flag.path, flag.line)
+                return str(Location(use.host, flag.path, flag.line))
     for word in (*_API.findall(error_message), *_WORD.findall(error_message)):
         if word.islower() and "/" not in word:
             continue
         exact = re.compile(rf"\b{re.escape(word)}\b")
         for flag in flags:
             if exact.search(flag.value):
-                return file_location(use.host, flag.path, flag.line)
+                return str(Location(use.host, flag.path, flag.line))
         for document in use.config(component):
             for setting in document.settings:
                 if exact.search(setting.key.rsplit(".", 1)[-1]) or setting.value == word:
-                    return file_location(use.host, document.path, setting.line)
+                    return str(Location(use.host, document.path, setting.line))
     for word in _WORD.findall(error_message):
         for document in use.config(component):
             for setting in document.settings:
                 if setting.key.rsplit(".", 1)[-1] == word:
-                    return file_location(use.host, document.path, setting.line)
+                    return str(Location(use.host, document.path, setting.line))
     return ""

@@ -83,7 +83,6 @@ NEW_NODE_SECONDS, MAX_EARLY_STARTUP_SECONDS = 60.0, 15.0
 """A pod that started within `NEW_NODE_SECONDS` of its node becoming Ready also waited for the
 node's network and kube-proxy, so its startup time is capped at `MAX_EARLY_STARTUP_SECONDS`."""
 _INT32 = 2**31 - 1
-_MIRROR = "kubernetes.io/config.mirror"
 _KEPT_ANNOTATIONS = ("pawl.dev/", "argocd.argoproj.io/", "meta.helm.sh/release-name")
 
 
@@ -312,7 +311,7 @@ class WorkloadCollector:
                 owner=owner,
                 shape=self._shape(spec, meta.namespace),
                 claims=_claims(spec, meta.name),
-                mirror=_MIRROR in annotations,
+                mirror=meta.is_mirror_pod,
                 ready=ready is not None and ready.status == "True",
                 phase=sys.intern(status.phase or "Pending"),
                 terminating=meta.deleted is not None,

@@ -67,6 +67,18 @@ def value_of(flags: Iterable[str], name: str) -> str | None:
     return ",".join(filter(None, values)) if name in LISTS else values[-1]
 
 
+def parse_bool(text: str) -> bool | None:
+    """Parse the value of a boolean flag, feature gate, variable or configuration field.
+
+    Accept the spellings of Go's `strconv.ParseBool`, YAML 1.1 and systemd. Return None for any
+    other text, including the empty value of a bare flag such as `--a`.
+    """
+    word = text.strip(" \t\"'").lower()
+    if word in ("1", "t", "true", "y", "yes", "on"):
+        return True
+    return False if word in ("0", "f", "false", "n", "no", "off") else None
+
+
 def with_flag(flags: Iterable[str], name: str, value: str) -> tuple[str, ...]:
     """Return the flags with `name=value` set. An existing flag keeps its position, and a new flag
     is appended."""

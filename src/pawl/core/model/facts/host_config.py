@@ -142,8 +142,3 @@ class FlagRejection:
     version: str
     complaint: str
     where: str = ""
-
-
-def file_location(host: str, path: str, line: int) -> str:
-    """Format a location as "worker-1:/etc/kubernetes/kubelet.env:1"; line 0 is omitted."""
-    return f"{host}:{path}:{line}" if line else f"{host}:{path}"

@@ -72,6 +72,11 @@ class MetaPart(BriefMeta, frozen=True, kw_only=True):
     template that Python cannot represent."""
     finalizers: tuple[str, ...] | None = None
 
+    @property
+    def is_mirror_pod(self) -> bool:
+        """Whether a kubelet created this pod object to represent a static pod."""
+        return "kubernetes.io/config.mirror" in (self.annotations or ())
+
 
 class RequirementPart(ApiStruct, frozen=True, kw_only=True):
     key: str = ""

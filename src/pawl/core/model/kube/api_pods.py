@@ -73,8 +73,13 @@ class KeyRef(ApiStruct, frozen=True, kw_only=True):
     key: str = ""
 
 
+class FieldRef(ApiStruct, frozen=True, kw_only=True):
+    field_path: str = ""
+
+
 class EnvSource(ApiStruct, frozen=True, kw_only=True):
     config_map: KeyRef | None = field(name="configMapKeyRef", default=None)
+    field_ref: FieldRef = FieldRef()
 
 
 class EnvPart(ApiStruct, frozen=True, kw_only=True):
@@ -150,6 +155,10 @@ class ContainerPart(ContainerResourcesPart, frozen=True, kw_only=True):
     readiness_probe: ProbePart | None = None
     lifecycle: LifecyclePart | None = None
 
+    @property
+    def command_line(self) -> tuple[str, ...]:
+        return (*(self.command or ()), *(self.args or ()))
+
 
 class EmptyDirPart(ApiStruct, frozen=True, kw_only=True):
     medium: str = ""
@@ -172,6 +181,7 @@ class ConfigMapVolumePart(ApiStruct, frozen=True, kw_only=True):
 
 
 class ProjectedSource(ApiStruct, frozen=True, kw_only=True):
+    service_account_token: ApiStruct | None = None
     config_map: ConfigMapVolumePart | None = None
 
 
@@ -220,6 +230,21 @@ class PodSpecPart(PodResourcesPart, frozen=True, kw_only=True):
     host_network: bool = False
     scheduler_name: str = "default-scheduler"
     gates: tuple[GatePart, ...] | None = field(name="readinessGates", default=None)
+    service_account: str = field(name="serviceAccountName", default="")
+    automount: bool | None = field(name="automountServiceAccountToken", default=None)
+
+    @property
+    def token(self) -> bool | None:
+        """Whether the pod gets a service account token, or None if the pod spec leaves it unset.
+
+        A projected token counts regardless of `automountServiceAccountToken`. The kube-api-access
+        volume that admission adds to each pod does not appear in pod templates.
+        """
+        for volume in self.volumes or ():
+            sources = (volume.projected.sources if volume.projected else None) or ()
+            if any(s.service_account_token is not None for s in sources):
+                return True
+        return self.automount
 
 
 class WaitingPart(ApiStruct, frozen=True, kw_only=True):

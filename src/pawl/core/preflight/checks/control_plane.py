@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from pawl.core.model.endpoints import host_and_port
 from pawl.core.model.facts import flags, stacked
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.flags import parse_bool
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.version import Version, minor_of
 from pawl.core.model.version_table import EMULATION_FLOOR
@@ -209,8 +210,10 @@ def alpha(facts: Facts) -> Iterator[Finding]:
         in_use = facts.state.installed(a.host, "kube-apiserver").flags
         served = (flags.value_of(in_use, "--runtime-config") or "").split(",")
         gates = (flags.value_of(in_use, "--feature-gates") or "").split(",")
-        enabled = [w for w in served if "alpha" in w and not w.endswith(("=false", "=0"))]
-        enabled += [g for g in gates if g.split(":")[-1] == "AllAlpha=true"]
+        enabled = [
+            w for w in served if "alpha" in w and parse_bool(w.partition("=")[2]) is not False
+        ]
+        enabled += [g for g in gates if "AllAlpha=" in g and parse_bool(g.partition("=")[2])]
         if enabled:
             yield finding(
                 "C015",

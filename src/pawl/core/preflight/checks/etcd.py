@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.facts.cluster import EtcdMember, Installed
 from pawl.core.model.facts.etcd_settings import Setting, Source
+from pawl.core.model.facts.flags import parse_bool
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.integers import parse_int
 from pawl.core.model.version import Version, minor_of
@@ -307,7 +308,7 @@ def _refused(
         name = row.name
     elif setting.source != "flag":  # etcd ignores unknown variables and configuration keys
         origin = "an environment variable" if setting.source == "environment" else "its config file"
-        if setting.value in ("off", "false") or (current and current >= row.since):
+        if parse_bool(setting.value) is False or (current and current >= row.since):
             return
         yield finding(
             "E022",

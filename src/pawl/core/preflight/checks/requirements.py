@@ -12,8 +12,9 @@ import re
 from collections.abc import Iterator
 
 from pawl.core.model.facts.cluster import Node
-from pawl.core.model.facts.host_config import HostUse, file_location
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.facts.flags import parse_bool
+from pawl.core.model.facts.host_config import HostUse
+from pawl.core.model.findings import Finding, Location, Subject, finding
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import (
     CGROUP_V1_REJECTED_SINCE,
@@ -53,7 +54,7 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
                     "uses dockershim, which was removed in 1.24, so the kubelet would not start.",
                     "Migrate the node to containerd or CRI-O first, or install cri-dockerd.",
                     minor=str(DOCKERSHIM_REMOVED),
-                    where=node.name,
+                    where=Location(node.name),
                 )
         elif (
             name == "containerd"
@@ -64,9 +65,9 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
                 "U008",
                 subject,
                 "does not support CRI v1, which a 1.26 kubelet needs to register its node.",
-                _containerd_remedy("1.6+"),
+                _containerd_remedy(facts, target),
                 minor=str(CRI_V1_REQUIRED_SINCE),
-                where=node.name,
+                where=Location(node.name),
             )
         elif unmet := _unmet(facts, name, version, node.kubelet or "", target):
             yield finding(
@@ -74,15 +75,25 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
                 subject,
                 f"is older than Kubernetes {unmet.minor} supports "
                 f"({unmet.value}: {unmet.requirement}).",
-                f"{_containerd_remedy(unmet.value)} See {unmet.source}.",
+                f"{_containerd_remedy(facts, target)} See {unmet.source}.",
                 minor=unmet.minor,
-                where=node.name,
+                where=Location(node.name),
                 warn=True,
             )
 
 
-def _containerd_remedy(versions: str) -> str:
+def _containerd_remedy(facts: Facts, target: str) -> str:
+    """Suggest the containerd versions that meet the requirements of every hop to `target`."""
+    values = ["1.6+", *(row.value for row in _requirements(facts, "containerd", target))]
+    floors = sorted({word.strip() for value in values for word in value.split(",")}, key=_numbers)
+    versions = ", ".join(f for f in floors if all(_meets(_numbers(f), value) for value in values))
     return f"Plan with `--containerd VERSION` ({versions}) to upgrade it in the same drain."
+
+
+def _requirements(facts: Facts, name: str, target: str) -> list[VersionRequirement]:
+    """Return the requirements for a runtime or the kernel up to minor `target`, oldest first."""
+    rows = sorted(facts.release_data.requirements, key=lambda row: minor_sort_key(row.minor))
+    return [r for r in rows if r.on == name and minor_sort_key(r.minor) <= minor_sort_key(target)]
 
 
 def _nodes(facts: Facts) -> Iterator[Node]:
@@ -102,13 +113,7 @@ def _unmet(
     Prefer the first requirement introduced after the kubelet's current minor version. Otherwise
     return the newest requirement that is already unmet.
     """
-    rows = [
-        row
-        for row in sorted(facts.release_data.requirements, key=lambda r: minor_sort_key(r.minor))
-        if row.on == name
-        and minor_sort_key(row.minor) <= minor_sort_key(target)
-        and not _meets(version, row.value)
-    ]
+    rows = [row for row in _requirements(facts, name, target) if not _meets(version, row.value)]
     current = _numbers(kubelet)[:2]
     ahead = [row for row in rows if minor_sort_key(row.minor) > current]
     return ahead[0] if ahead else rows[-1] if rows else None
@@ -160,23 +165,21 @@ def cgroups(facts: Facts) -> Iterator[Finding]:
             )
 
 
-def _allows_v1(use: HostUse) -> tuple[bool, str]:
+def _allows_v1(use: HostUse) -> tuple[bool, Location]:
     """Return whether the kubelet accepts cgroup v1 (failCgroupV1: false), and where that is set.
 
     The flag overrides the files, and a later file overrides an earlier one.
     """
-    allowed, where = False, use.host
+    allowed, where = False, Location(use.host)
     for document in use.config("kubelet"):
-        where = (
-            file_location(use.host, document.path, document.line) if where == use.host else where
-        )
+        where = Location(use.host, document.path, document.line) if not where.path else where
         if setting := document.setting("failCgroupV1"):
-            allowed = setting.value.lower() == "false"
-            where = file_location(use.host, document.path, setting.line)
+            allowed = parse_bool(setting.value) is False
+            where = Location(use.host, document.path, setting.line)
     for flag in use.of("kubelet"):
         if flag.name == "fail-cgroupv1":
-            allowed = flag.value.lower() == "false"
-            where = file_location(use.host, flag.path, flag.line)
+            allowed = parse_bool(flag.value) is False
+            where = Location(use.host, flag.path, flag.line)
     return allowed, where
 
 
@@ -191,12 +194,8 @@ def kernels(facts: Facts) -> Iterator[Finding]:
         kernel = _numbers(host.kernel)[:2] if host else ()
         if not kernel:
             continue
-        for row in facts.release_data.requirements:
-            if (
-                row.on != "kernel"
-                or minor_sort_key(row.minor) > minor_sort_key(target)
-                or kernel >= _numbers(row.value)
-            ):
+        for row in _requirements(facts, "kernel", target):
+            if kernel >= _numbers(row.value):
                 continue
             if where := _enabled_at(use, component, row.requirement):
                 yield finding(
@@ -211,20 +210,22 @@ def kernels(facts: Facts) -> Iterator[Finding]:
                 )
 
 
-def _enabled_at(use: HostUse, component: str, requirement: str) -> str:
+def _enabled_at(use: HostUse, component: str, requirement: str) -> Location | None:
     """Return the location of the setting that enables a Kubernetes feature with a minimum kernel
-    version, or "" if the feature is disabled."""
+    version, or None if the feature is disabled."""
     if requirement == "nftables kube proxy" and component == "kube-proxy":
         for flag in use.of(component):
             if flag.name == "proxy-mode" and flag.value == "nftables":
-                return file_location(use.host, flag.path, flag.line)
+                return Location(use.host, flag.path, flag.line)
         for document in use.config(component):
             mode = document.setting("mode")
             if mode and mode.value == "nftables":
-                return file_location(use.host, document.path, mode.line)
+                return Location(use.host, document.path, mode.line)
     if requirement == "Memory QoS min" and component == "kubelet":
-        return next((g.where for g in gates(use, component) if g.name == "MemoryQoS" and g.on), "")
-    return ""
+        return next(
+            (g.where for g in gates(use, component) if g.name == "MemoryQoS" and g.on), None
+        )
+    return None
 
 
 @check(U011="a flag uses a cloud provider that the upgrade removes")
@@ -248,5 +249,5 @@ def providers(facts: Facts) -> Iterator[Finding]:
                     f"{row.removed}, so the component would not start.",
                     "Migrate to an external cloud controller (--cloud-provider=external) first.",
                     minor=row.removed,
-                    where=file_location(use.host, flag.path, flag.line),
+                    where=Location(use.host, flag.path, flag.line),
                 )

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
@@ -55,7 +57,8 @@ def obstacles(facts: Facts) -> Iterator[Finding]:
             message = (
                 f"{o.message} The plan upgrades this add-on, and its rollout could not complete."
             )
-            yield finding("W117", o.subject, message, "Fix its pods before the upgrade.")
+            blocker = finding("W117", o.about, message, "Fix its pods before the upgrade.")
+            yield replace(blocker, subject=o.subject)
         elif o.code != "PAWL-W117" or not _reported_elsewhere(facts, facts.moves, o.workload):
             yield o.without_details()
 

@@ -18,6 +18,7 @@ from functools import partial
 
 import msgspec
 
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.probe_records import Note, WatchOpened, WatchSeen
 from pawl.core.verify.prober.apiclient import ApiClient, Pool, RequestOutcome
 from pawl.core.verify.prober.pacing import every
@@ -60,10 +61,6 @@ class _WatchEvent(msgspec.Struct):
 class _Status(msgspec.Struct):
     code: int = 0
     message: str = ""
-
-
-_object = msgspec.json.Decoder(_Object)
-_event = msgspec.json.Decoder(_WatchEvent)
 
 
 def config_map(name: str, value: str) -> bytes:
@@ -119,7 +116,7 @@ async def remove_namespace(client: ApiClient) -> RequestOutcome:
     found = await client.request("get namespace", HttpRequest("GET", path), expect=(200, 404))
     if not found.record.ok or found.answer is None or found.answer.status != 200:
         return found
-    metadata = _object.decode(found.answer.body).metadata
+    metadata = decode_json(found.answer.body, _Object).metadata
     if metadata.labels.get(MADE_BY) != "probe":
         request = HttpRequest("DELETE", f"{CONFIGMAPS}?labelSelector=app%3D{NAMESPACE}")
         return await client.request("delete own objects", request, expect=(200,))
@@ -276,7 +273,7 @@ class ApiProbe:
         if op == "delete":
             self._ledger.record_write(writer.name, "")
         elif outcome.answer.status != 409:  # 409: the object is left from an earlier attempt
-            written = _object.decode(outcome.answer.body)
+            written = decode_json(outcome.answer.body, _Object)
             self._ledger.record_write(writer.name, written.metadata.resourceVersion)
         writer.position += 1
 
@@ -309,7 +306,7 @@ class Watch:
             opened = loop.time()
             try:
                 why = await self._follow()
-            except AttemptFailed as failure:
+            except (AttemptFailed, msgspec.DecodeError) as failure:
                 why = str(failure)
             lasted = loop.time() - opened > MAX_BACKOFF_SECONDS
             pause = MIN_BACKOFF_SECONDS if lasted else min(2 * pause, MAX_BACKOFF_SECONDS)
@@ -327,7 +324,7 @@ class Watch:
         )
         if outcome.answer is None or not outcome.record.ok:
             return False
-        self._version = _object.decode(outcome.answer.body).metadata.resourceVersion
+        self._version = decode_json(outcome.answer.body, _Object).metadata.resourceVersion
         return True
 
     async def _follow(self) -> str:
@@ -365,11 +362,11 @@ class Watch:
 
     def _handle_event(self, line: bytes) -> bool:
         """Process one watch event. Return False if it is a 410 error, which requires a relist."""
-        event = _event.decode(line)
+        event = decode_json(line, _WatchEvent)
         if event.type == "ERROR":
-            status = msgspec.json.decode(event.object, type=_Status)
+            status = decode_json(event.object, _Status)
             return status.code != 410
-        meta = _object.decode(event.object).metadata
+        meta = decode_json(event.object, _Object).metadata
         if meta.resourceVersion:
             self._version = meta.resourceVersion
         if event.type in ("ADDED", "MODIFIED"):

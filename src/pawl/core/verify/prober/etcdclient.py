@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 
+from pawl.core.model.json_input import decode_json
 from pawl.core.verify.prober.http1 import Http1Connection
 from pawl.core.verify.prober.transport import (
     AttemptFailed,
@@ -100,16 +101,43 @@ class Gateway:
             self._connection = None
 
 
+class _Header(msgspec.Struct):
+    revision: int = 0
+    member_id: int = 0
+
+
+class _Pair(msgspec.Struct):
+    key: bytes
+    version: int
+
+
+class _Range(msgspec.Struct):
+    kvs: tuple[_Pair, ...] = ()
+
+
+class _Response(_Range, kw_only=True):
+    """The types of the response fields that the probes read (etcd, api/etcdserverpb/rpc.proto)."""
+
+    header: _Header
+    responses: tuple[dict[str, _Range], ...] = ()
+    raftTerm: int = 0
+    leader: int = 0
+    dbSize: int = 0
+    compact_revision: int = 0
+    hash: int = 0
+
+
 def _decode(response: HttpResponse) -> dict[str, Any]:
+    """Return the body of a successful response. Raises `GatewayError` for any other response."""
     try:
-        document = msgspec.json.decode(response.body or b"{}")
+        document = decode_json(response.body or b"{}", dict[str, Any])
+        if response.status == 200:
+            msgspec.convert(document, _Response, strict=False)
+            return document
     except msgspec.DecodeError as error:
-        raise GatewayError(response.status, "not JSON") from error
-    if response.status != 200:
-        text = document.get("message") or document.get("error") or "no message"
-        raise GatewayError(response.status, str(text))
-    assert isinstance(document, dict)
-    return document
+        raise GatewayError(response.status, f"malformed response: {error}") from error
+    text = document.get("message") or document.get("error") or "no message"
+    raise GatewayError(response.status, str(text))
 
 
 def b64(text: str) -> str:

@@ -23,6 +23,7 @@ from pawl.core.kubeconfig.login import Login
 from pawl.core.kubeconfig.tls import etcd_context
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.probe_records import ENDPOINT_PROBE, Note, Started, Stopped
 from pawl.core.model.settings.config import Config
 from pawl.core.verify.prober import api, etcd, services
@@ -45,7 +46,7 @@ def read_config(path: Path) -> Config:
     """Load the configuration that pawl wrote for the prober. Raise `ConfigError` if it is
     invalid."""
     try:
-        return msgspec.json.decode(path.read_bytes(), type=Config)
+        return decode_json(path.read_bytes(), Config)
     except (OSError, msgspec.DecodeError) as error:
         raise ConfigError(str(path), [f"the prober cannot use it: {error}"]) from error
 

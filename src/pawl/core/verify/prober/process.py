@@ -25,6 +25,7 @@ from pawl.core.kubeconfig.context import current_context
 from pawl.core.kubeconfig.login import Login
 from pawl.core.model import probe_records
 from pawl.core.model.errors import PawlError
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.ports.prober import Load
@@ -63,7 +64,7 @@ def directory(state: Path) -> Path:
 def running(out_dir: Path) -> Handle | None:
     """Return the running prober that writes to `out_dir`, or None."""
     try:
-        handle = msgspec.json.decode((out_dir / PID_FILE).read_bytes(), type=Handle)
+        handle = decode_json((out_dir / PID_FILE).read_bytes(), Handle)
     except (OSError, msgspec.DecodeError):
         return None
     return handle if _alive(handle) else None

@@ -10,13 +10,16 @@ from __future__ import annotations
 import asyncio
 import ssl
 import time
-from typing import Any
+from contextlib import suppress
 from urllib.parse import urlsplit, urlunsplit
 
 import msgspec
 
 from pawl.core.kubeconfig.tls import client_context
 from pawl.core.model.endpoints import is_ip
+from pawl.core.model.json_input import decode_json
+from pawl.core.model.kube.api_common import has_ready_condition
+from pawl.core.model.kube.api_objects import NodePart
 from pawl.core.model.probe_records import Request
 from pawl.core.model.settings.probes import ServiceProbe
 from pawl.core.verify.prober.apiclient import ApiClient
@@ -51,28 +54,28 @@ class NodeList:
                 "nodes", HttpRequest("GET", "/api/v1/nodes?limit=500")
             )
             if outcome.record.ok and outcome.answer is not None:
-                document = msgspec.json.decode(outcome.answer.body)
-                found = tuple(a for n in document.get("items", []) if (a := eligible_address(n)))
-                if found:
-                    self.addresses = found
+                with suppress(msgspec.DecodeError):  # keep the known nodes, as after an error
+                    nodes = decode_json(outcome.answer.body, _NodeList).items
+                    found = tuple(filter(None, map(eligible_address, nodes)))
+                    self.addresses = found or self.addresses
             await asyncio.sleep(1.0)
 
 
-def eligible_address(node: dict[str, Any]) -> str:
+class _NodeList(msgspec.Struct):
+    items: tuple[NodePart, ...]
+
+
+def eligible_address(node: NodePart) -> str:
     """Return the node's internal address if a load balancer would use it, else ""."""
-    metadata, spec, status = node.get("metadata", {}), node.get("spec", {}), node.get("status", {})
-    if EXCLUDED in metadata.get("labels", {}) or metadata.get("deletionTimestamp"):
+    if EXCLUDED in (node.metadata.labels or ()) or node.metadata.deleted:
         return ""
-    if any(t.get("key") == TO_BE_DELETED for t in spec.get("taints", [])):
+    if any(taint.key == TO_BE_DELETED for taint in node.spec.taints or ()):
         return ""
-    conditions = {c.get("type"): c.get("status") for c in status.get("conditions", [])}
-    if conditions.get("Ready") != "True":
+    if not has_ready_condition(node.status.conditions):
         return ""
-    for address in status.get("addresses", []):
-        ip = str(address.get("address"))  # set by the kubelet; not validated by the API
-        if address.get("type") == "InternalIP" and is_ip(ip) and "%" not in ip:
-            return ip
-    return ""
+    # The kubelet sets the addresses, and the API does not validate them.
+    addresses = (a.address for a in node.status.addresses or () if a.type == "InternalIP")
+    return next((ip for ip in addresses if is_ip(ip) and "%" not in ip), "")
 
 
 class ServiceProber:

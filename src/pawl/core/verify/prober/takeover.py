@@ -10,6 +10,7 @@ import asyncio
 
 import msgspec
 
+from pawl.core.model.json_input import decode_json
 from pawl.core.ports.lease import LEASES, NAME
 from pawl.core.verify.prober.apiclient import ApiClient
 from pawl.core.verify.prober.transport import HttpRequest
@@ -43,7 +44,7 @@ async def wait_for_takeover(client: ApiClient, holder: str) -> str:
             "get lease", HttpRequest("GET", f"{LEASES}/{NAME}"), (200, 404)
         )
         if found.record.ok and found.answer:
-            lease = msgspec.json.decode(found.answer.body, type=_Lease).spec
+            lease = decode_json(found.answer.body, _Lease).spec
             current_holder, epoch = lease.holder or "", lease.epoch or 0
             if current_holder.startswith(machine) or known_epoch is None:
                 known_epoch = epoch

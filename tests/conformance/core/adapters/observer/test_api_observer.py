@@ -40,8 +40,14 @@ class NoEtcd:
 
 def mirror(component: str, image: str, ready: str = "True") -> dict[str, object]:
     return {
-        "metadata": {"name": f"{component}-cp-1", "labels": {"component": component}},
-        "spec": {"nodeName": "cp-1", "containers": [{"image": f"registry.k8s.io/{image}"}]},
+        "metadata": {
+            "name": f"{component}-cp-1",
+            "annotations": {"kubernetes.io/config.mirror": "1"},
+        },
+        "spec": {
+            "nodeName": "cp-1",
+            "containers": [{"name": component, "image": f"registry.k8s.io/{image}"}],
+        },
         "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": ready}]},
     }
 
@@ -122,6 +128,7 @@ async def test_control_plane_versions_are_read_from_static_pods(tmp_path: Path) 
             mirror("etcd", "etcd:3.6.8-0"),
             mirror("kube-apiserver", "kube-apiserver:v1.37.0"),
             mirror("kube-scheduler", "kube-scheduler:v1.36.0", ready="False"),
+            mirror("kube-controller-manager", "x:v1.0.0") | {"metadata": {"name": "not-static"}},
         ]
     }
     routes = {

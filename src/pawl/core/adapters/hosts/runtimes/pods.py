@@ -20,6 +20,7 @@ import msgspec
 from pawl.core.adapters.hosts.runtimes.manifest import Manifest
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.images import digest_of, version_of
+from pawl.core.model.json_input import decode_json
 
 CRICTL_PRELUDE = resources.files("pawl.core.adapters.hosts").joinpath("crictl.sh").read_text()
 """The prologue of every script that calls `crictl`."""
@@ -100,7 +101,7 @@ class RuntimeState:
 
 def _decoded(text: str, kind: type[_T]) -> _T:
     try:
-        return msgspec.json.decode(base64.b64decode(text), type=kind)
+        return decode_json(base64.b64decode(text), kind)
     except (msgspec.DecodeError, binascii.Error):
         return kind()
 

@@ -18,6 +18,7 @@ from pawl.core.adapters.hosts.startup.files import Files
 from pawl.core.adapters.hosts.startup.kubelet import KERNEL_DEFAULTS, Settings
 from pawl.core.adapters.hosts.startup.stored import FIREWALL, RUNTIME_UNITS, StoredState
 from pawl.core.model.facts.cluster import Host
+from pawl.core.model.facts.flags import parse_bool
 from pawl.core.model.facts.startup import BootProblem
 from pawl.core.model.settings.layout import CONTAINERD, LayoutConfig
 from pawl.core.model.version import minor_of
@@ -206,7 +207,7 @@ def _cgroup_version(stored: StoredState, host: Host, kubelet: Settings) -> Itera
     it is a warning unless the installed or a staged kubelet would reject it."""
     parameters = dict(line.partition(" ")[::2] for line in stored.lines("cgroup"))
     running, at_boot = parameters.get("running", ""), parameters.get("next", "")
-    version = 1 if at_boot.partition("=")[2] in ("0", "no", "n", "false", "f", "off") else 2
+    version = 1 if parse_bool(at_boot.partition("=")[2]) is False else 2
     if running and not at_boot:
         detail = f"the kernel command line will lack {running}, which selects the cgroup version"
         yield BootProblem("cgroup", "/etc/default/grub", detail, warning=True)

@@ -10,6 +10,7 @@ from pawl.core.adapters.hosts.startup.credentials import Inspector
 from pawl.core.adapters.hosts.startup.files import EMPTY, File
 from pawl.core.formats.host_config import static_pod
 from pawl.core.formats.host_config.units import Unit, flags_of
+from pawl.core.model.facts.flags import parse_bool
 from pawl.core.model.facts.host_config import FlagUse
 
 _MUST_EXIST = ("File", "Directory", "Socket")
@@ -26,7 +27,7 @@ class Value:
 
     @property
     def enabled(self) -> bool:
-        return self.text.lower() in ("1", "t", "true", "y", "yes", "on")
+        return parse_bool(self.text) is True
 
 
 class Launch:
