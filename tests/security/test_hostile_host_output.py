@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import contextlib
 from collections.abc import Callable
+from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -13,6 +16,7 @@ from hypothesis import strategies as st
 
 from pawl.core.adapters.balancer import runtime
 from pawl.core.adapters.hosts import RemoteResult, inuse, reader, survey
+from pawl.core.adapters.hosts.snapshot import HostSnapshot, evaluate
 from pawl.core.model.errors import PawlError, Unreachable
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
@@ -23,7 +27,7 @@ NUMBERS = st.sampled_from(["0", "-1", "1e999", "nan", "inf", "9" * 30, "²", "0x
 KEYS = (
     *("clock", "machine-id", "boot-id", "kernel", "cgroup", "epoch", "disk", "certificate"),
     *("etcd-data", "staged", "flags", "current", "unit", "end", "manifest", "process", "variable"),
-    *("hostname", "runtime", "selinux", "unread", "got", "member", "hits", "missing"),
+    *("hostname", "runtime", "selinux", "unread", "arguments", "subordinate-ids", "text"),
     *("address", "binary", "pod", "haproxy", "unit-part\tkubelet.service"),
 )
 
@@ -43,13 +47,16 @@ outputs = st.lists(
 ).map("\n".join)
 
 
-def in_use(out: str) -> None:
-    gathered = inuse.UsageCollector("w-1")
-    gathered.add_output(out)
-    gathered.merge_units([])
-    gathered.add_output(out, gathered.pending_files())
-    gathered.pending_files()
-    gathered.reading()
+def through_snapshot(inspect: Callable[[HostSnapshot], object], out: str) -> None:
+    """Evaluate a host that prints `out`, and also returns it as the content of every file."""
+
+    async def query_timed(_: str, argv: list[str], **__: object) -> object:
+        requests = zip(argv[3::2], argv[4::2], strict=True)
+        rows = "".join(f"{mode}\t{name}\tok\t{encoded(out)}\t\n" for mode, name in requests)
+        return RemoteResult(code=0, out=f"{rows}{out}\nend\n", err=""), 0.0, 1.0
+
+    host: Any = SimpleNamespace(query_timed=query_timed)
+    asyncio.run(evaluate(host, "w-1", inspect, 10.0))
 
 
 def balancer(out: str) -> None:
@@ -60,8 +67,8 @@ def balancer(out: str) -> None:
 
 READ: dict[str, Callable[[str], object]] = {
     "facts": lambda out: reader.parse(HOST, out, LayoutConfig(), 0.0, 1.0),
-    "in use": in_use,
-    "survey": lambda out: survey.parse("w-1", out),
+    "in use": partial(through_snapshot, partial(inuse.inspect, HOST, LayoutConfig())),
+    "survey": partial(through_snapshot, survey.inspect),
     "balancer": balancer,
 }
 

@@ -12,15 +12,15 @@ import pytest
 
 import pawl
 from pawl.core.adapters.hosts import unit_reader
+from pawl.core.adapters.hosts.snapshot import decode
 
 SOURCE = Path(pawl.__file__).parent
 MARKER = "chosen-by-tenant"
 COMPONENTS = ("kubelet", "etcd", "kube-apiserver", "haproxy", "keepalived")
 UNIT = ("kubelet", "kubelet.service")
 ARGUMENTS = {
-    "survey.sh": ("/proc",),
     "facts.sh": ("{tmp}", "{tmp}/epoch", "", "yes", "{tmp}", "", "", *UNIT, "", ""),
-    "inuse.sh": ("first", *UNIT),
+    "snapshot.sh": ("survey", "/proc", "system", "/", "process", "kubelet:0:/"),
     "processes.sh": ("/proc", "400", "0f9c0000-0000-0000-0000-000000000000"),
     "guard.sh": ("{tmp}/epoch", "1", "5", "", "claim"),
 }
@@ -73,9 +73,13 @@ def test_script_ignores_processes_named_like_components(name: str, tmp_path: Pat
         text=True,
         check=True,
     )
-    assert MARKER not in result.stdout
-    records = {line.partition("\t")[0] for line in result.stdout.splitlines()}
-    assert not records & {"binary", "process", "variable", "haproxy", "vip-service"}
+    output = result.stdout
+    if name == "snapshot.sh":
+        output = "".join(decode(line.split("\t")[3]) for line in output.splitlines()[:-1])
+        assert "hostname" in output
+    assert MARKER not in output
+    records = {line.partition("\t")[0] for line in output.splitlines()}
+    assert not records & {"binary", "process", "arguments", "variable", "haproxy", "vip-service"}
 
 
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: path.name)

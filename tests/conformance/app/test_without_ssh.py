@@ -24,7 +24,6 @@ from pawl.app.wiring import open_session
 from pawl.core.adapters.kube import ApiKube
 from pawl.core.adapters.kube.apiserver import DEFAULT_ENDPOINT_SLICES
 from pawl.core.adapters.kube.client import KubeClient
-from pawl.core.adapters.kube.mirror_pods import MIRROR, PODS
 from pawl.core.adapters.kube.objects import IgnoredResponse
 from pawl.core.adapters.transports import default_transport
 from pawl.core.model.errors import StepFailed, Unreachable
@@ -32,6 +31,7 @@ from support.fake_api_server import fake_api
 from support.kube_apiserver import Api, api_server
 from support.versions import NEW, OLD
 
+PODS = "/api/v1/namespaces/kube-system/pods"
 pytestmark = pytest.mark.anyio
 REMOVED_GATE = "--feature-gates=TTLAfterFinished=true"
 CONTAINERS: dict[str, list[dict[str, Any]]] = {
@@ -87,7 +87,7 @@ async def populate(api: Api) -> None:
                 pod = {
                     "metadata": {
                         "name": pod_name,
-                        "annotations": {MIRROR: "1"},
+                        "annotations": {"kubernetes.io/config.mirror": "1"},
                         "ownerReferences": [owner],
                     },
                     "spec": {

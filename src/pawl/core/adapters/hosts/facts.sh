@@ -1,6 +1,6 @@
 # Prints the state of a host as "key<TAB>value..." lines. It uses builtins where possible, because pawl polls
 # it frequently and each fork costs 1 ms. Needs only a POSIX shell, coreutils, sed, find and systemctl.
-# Certificates and other startup inputs are read by startup/read.sh.
+# Certificates and other startup inputs are read by scripts/snapshot.sh.
 # usage: sh -s -- ROOT EPOCH_FILE DISKS FULL ETCD_MEMBER TASKS IMAGES COMPONENT UNIT MANIFEST BINARY [COMPONENT ...] STAMPS (after unit.sh)
 # A static pod has a MANIFEST instead of a UNIT. BINARY is the regular file that the unit starts,
 # "package" for a kubelet from a package, or "" if the unit starts pawl's link.

@@ -1,7 +1,5 @@
-"""Read the flags and configuration files that components use, in two or three commands per host.
+"""Read the flags and configuration files that the components on a host use.
 
-The first command reads the systemd units, their files and processes, and the static pod manifests.
-Later commands read the files that the flags refer to, and then the files that those files refer to.
 A process is considered only if systemd reports that it belongs to the component's unit. Containers
 are never inspected: a static pod's files are read from the host paths that its manifest mounts.
 """
@@ -9,21 +7,25 @@ are never inspected: a static pod's files are read from the host paths that its 
 from __future__ import annotations
 
 import asyncio
-import base64
 import posixpath
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
-from importlib import resources
+from functools import partial
 
-from pawl.core.adapters.documents.trees import Unparsable, from_yaml
-from pawl.core.adapters.hosts import unit_reader
+import msgspec
+
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.reader import components_of
-from pawl.core.adapters.hosts.responses import parsing_output_of
+from pawl.core.adapters.hosts.snapshot import (
+    DEFAULT_MANIFESTS,
+    File,
+    HostSnapshot,
+    Mode,
+    decode,
+    evaluate,
+)
 from pawl.core.formats.host_config import documents, static_pod
-from pawl.core.formats.host_config.units import Unit, flags_of, merged
-from pawl.core.formats.yaml_node import Node, size_limit_error
+from pawl.core.formats.host_config.units import flags_of, merged
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.facts.host_config import (
@@ -38,23 +40,11 @@ from pawl.core.model.settings.layout import COMPONENTS, LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.ports.inuse import HostConfigSnapshot
 
-SCRIPT = (
-    unit_reader.FUNCTIONS
-    + resources.files("pawl.core.adapters.hosts").joinpath("inuse.sh").read_text()
-)
 MAX_CONCURRENT_HOSTS = 16
-"""The number of hosts to read concurrently. Each needs two SSH channels and some parsing."""
-MAX_ROUNDS = 4
-"""The maximum number of levels to follow when configuration files on a host refer to other files.
-
-The longest chain is the kubelet's configuration, the static pod directory, the API server's
-admission configuration, and the configuration files of its plugins.
-"""
+"""The number of hosts to read concurrently."""
+_UNREADABLE = "it cannot be read"
 _ROLES = ("control-plane", "worker")
 _MAY_BE_ABSENT = ("bootstrap-kubeconfig",)
-STATIC_PODS = "/etc/kubernetes/manifests"
-"""The default static pod directory, which is read on every host in addition to a custom one."""
-_DIRECTORIES = {"config-dir": "directory", "pod-manifest-path": "manifests"}
 _PLUGIN = re.compile(r"plugins\[\d+\]\.path")
 _SKIPPED_COMPONENTS = ("etcd", "kubectl")
 """Components whose flags pawl does not read from hosts here. etcd's flags have a separate check
@@ -75,8 +65,8 @@ class UseReader:
         async def read_host(host: HostConfig) -> HostConfigSnapshot:
             async with slots:
                 try:
-                    with parsing_output_of(host.name):
-                        return await self._host(host)
+                    collect = partial(inspect, host, self._layout)
+                    return await evaluate(self._connections, host.name, collect, self._timeout)
                 except Unreachable as error:
                     unread = Unread(source="configuration", why=str(error))
                     return HostConfigSnapshot(use=HostUse(host=host.name, unread=(unread,)))
@@ -84,217 +74,145 @@ class UseReader:
         nodes = [h for h in hosts if any(r in _ROLES for r in h.roles)]
         return tuple(await asyncio.gather(*(read_host(h) for h in nodes)))
 
-    async def _host(self, host: HostConfig) -> HostConfigSnapshot:
-        units = {
-            component: unit
-            for component in components_of(host.roles)
-            if component not in _SKIPPED_COMPONENTS and (unit := self._layout.unit_of(component))
-        }
-        out = await self._run(host.name, "first", [word for pair in units.items() for word in pair])
-        collector = UsageCollector(host.name)
-        collector.add_output(out)
-        collector.merge_units([unit_reader.parse(out, unit, c) for c, unit in units.items()])
-        for _ in range(MAX_ROUNDS):
-            if not (requests := collector.pending_files()):
-                break
-            request_arguments = [word for w in requests for word in (w.mode, w.source)]
-            collector.add_output(await self._run(host.name, "files", request_arguments), requests)
-        return collector.reading()
 
-    async def _run(self, host: str, mode: str, arguments: Sequence[str]) -> str:
-        argv = ["/bin/sh", "-s", "--", mode, *arguments]
-        result = await self._connections.run(host, argv, timeout=self._timeout, stdin=SCRIPT)
-        if not f"\n{result.out}".rstrip().endswith("\nend"):
-            raise Unreachable(
-                f"reading the component configuration on {host} failed (exit code {result.code}): "
-                f"{result.error_line[-300:]}"
-            )
-        return result.out
-
-
-@dataclass(frozen=True, slots=True)
-class FileRequest:
-    """A configuration file to read, which a flag or another file refers to.
-
-    `path` is the path that the component sees, and `source` is the corresponding path on the host.
-    """
-
-    component: str
-    role: str
-    path: str
-    mode: str
-    source: str
-    named_by: str = ""
+def inspect(host: HostConfig, layout: LayoutConfig, files: HostSnapshot) -> HostConfigSnapshot:
+    """Return the flags, variables and configuration files in a snapshot of a host."""
+    found = _Collector(files)
+    found.add_manifests(DEFAULT_MANIFESTS)
+    for component in components_of(host.roles):
+        if component not in _SKIPPED_COMPONENTS and (name := layout.unit_of(component)):
+            found.add_unit(name, component)
+    system = found.read("system", "/", "system information").rows
+    single = {row[0]: row[-1] for row in system}
+    runtime, last_id = "", 0
+    for row in system:
+        match row:
+            case ["runtime", name, text] if version := re.search(r"\bv?(\d+\.\d+\.\d+\S*)", text):
+                runtime = f"{name} {version[1]}"
+            case ["subordinate-ids", start, count]:
+                last_id = max(last_id, min(int(start) + int(count) - 1, 2**32))
+            case ["unread", path, reason]:
+                found.unread.append(Unread(source=path, why=reason))
+    use = HostUse(
+        host=host.name,
+        flags=tuple(found.flags),
+        documents=tuple(found.documents),
+        variables=tuple(found.variables),
+        api_references=tuple(found.references),
+        runtime=runtime,
+        pause_tag=single.get("pause", ""),
+        selinux=msgspec.convert(single.get("selinux", ""), SELinux),
+        last_subordinate_id=last_id,
+        unread=tuple(dict.fromkeys(found.unread)),
+    )
+    return HostConfigSnapshot(use=use, contents=found.contents)
 
 
-class UsageCollector:
-    """Collects the flags and configuration files of a host's components from the output lines of
-    the script inuse.sh, which may arrive in any order."""
+class _Collector:
+    """Follows the references from units and static pods to their configuration files."""
 
-    def __init__(self, host: str) -> None:
-        self._host = host
-        self._flags: list[FlagUse] = []
-        self._running: dict[int, tuple[FlagUse, ...]] = {}
-        self._variables: list[Variable] = []
-        self._documents: list[Document] = []
-        self._references: list[ApiReference] = []
-        self._contents: dict[str, bytes] = {}
-        self._unread: list[Unread] = []
-        self._runtime = self._pause_tag = ""
-        self._selinux: SELinux = ""
-        self._last_id = 0
+    def __init__(self, files: HostSnapshot) -> None:
+        self.flags: list[FlagUse] = []
+        self.variables: list[Variable] = []
+        self.documents: list[Document] = []
+        self.references: list[ApiReference] = []
+        self.contents: dict[str, bytes] = {}
+        self.unread: list[Unread] = []
+        self._files = files
         self._mounts: dict[str, dict[str, str]] = {}
-        self._requested: set[tuple[str, str]] = {("kubelet", STATIC_PODS)}
+        self._visited: set[tuple[str, str]] = set()
 
-    def add_output(self, out: str, requests: Sequence[FileRequest] = ()) -> None:
-        """Parse the output of inuse.sh, and raise Unreachable if it is malformed.
+    def read(self, mode: Mode, path: str, source: str = "", optional: bool = False) -> File:
+        """Return a file, and record a failure as `source`. An `optional` file may be missing."""
+        file = self._files.get(mode, path)
+        if not file.ok and not (optional and file.status == "missing"):
+            self.unread.append(Unread(source=source or path, why=file.error or _UNREADABLE))
+        return file
 
-        File numbers in the output are indexes into `requests`.
-        """
-        with parsing_output_of(self._host):
-            for row in out.split("\n"):
-                key, *values = row.split("\t")
-                self._line(key, values, requests)
-
-    def _line(self, key: str, values: list[str], requests: Sequence[FileRequest]) -> None:
-        match key, values:
-            case "manifest", [path, data]:
-                self._manifest(path, base64.b64decode(data))
-            case "process", [component, pid, data]:
-                words = base64.b64decode(data).decode("utf-8", "replace").split("\0")
-                self._running[int(pid)] = flags_of(
-                    component, [((w, 0), f"process {pid}") for w in words if w]
-                )
-            case "variable", [component, pid, data]:
-                name, _, value = base64.b64decode(data).decode("utf-8", "replace").partition("=")
-                self._variables.append(
-                    Variable(component=component, name=name, value=value, path=f"process {pid}")
-                )
-            case "runtime", [name, words_]:
-                if found := re.search(r"\bv?(\d+\.\d+\.\d+\S*)", words_):
-                    self._runtime = f"{name} {found[1]}"
-            case "pause", [tag]:
-                self._pause_tag = tag
-            case "selinux", ["disabled" | "permissive" | "enforcing" as state]:
-                self._selinux = state
-            case "subordinate-ids", [start, count]:
-                self._last_id = max(self._last_id, min(int(start) + int(count) - 1, 2**32))
-            case "unread", [path, reason]:
-                self._unread.append(Unread(source=path, why=reason))
-            case "got", [number, data]:
-                request = requests[int(number)]
-                self._document(request, request.path, base64.b64decode(data))
-            case "member", [number, path, data]:
-                self._document(requests[int(number)], path, base64.b64decode(data))
-            case "hits", [number, data]:
-                request = requests[int(number)]
-                text = base64.b64decode(data).decode("utf-8", "replace")
-                self._documents.append(
-                    documents.secret_document(text, request.component, request.role, request.path)
-                )
-            case "missing", [number, reason]:
-                request = requests[int(number)]
-                if request.named_by not in _MAY_BE_ABSENT:
-                    source = f"{request.source} ({request.role} of {request.component})"
-                    self._unread.append(Unread(source=source, why=reason))
-
-    def merge_units(self, units: Sequence[Unit]) -> None:
-        """Merge the flags and environment variables from systemd unit files with those of the
-        running processes.
-
-        The unit files take precedence. A process contributes only values that the files do not
-        explain.
-        """
-        for unit in units:
-            self._unread += [
-                Unread(source=p, why="it cannot be read") for p in unit.unreadable_files
-            ]
-            self._flags += unit.flags()
-            self._variables += unit.variables()
-        self._flags = merged(self._flags, self._running)
-        defined = {(v.component, v.name, v.value) for v in self._variables if v.line}
-        self._variables = [
-            v for v in self._variables if v.line or (v.component, v.name, v.value) not in defined
-        ]
-
-    def _manifest(self, path: str, data: bytes) -> None:
-        # The kubelet skips a file that it cannot parse. That matters only for a component.
-        essential = posixpath.splitext(posixpath.basename(path))[0] in COMPONENTS
-        unread = len(self._unread)
-        trees = self._trees(path, data)
-        if not essential:
-            del self._unread[unread:]
-        for node in trees:
-            self._references += documents.api_references(node, path)
-            for found in static_pod.components(node, path):
-                self._flags += found.flags
-                self._variables += found.variables
-                self._mounts[found.name] = found.mounts
-
-    def pending_files(self) -> list[FileRequest]:
-        """Return the files that a host's flags and configuration files refer to, and that have not
-        been read yet."""
-        out: list[FileRequest] = []
-
-        def want(component: str, role: str, path: str, mode: str, named_by: str = "") -> None:
-            if (component, path) in self._requested or not path.startswith("/"):
-                return
-            self._requested.add((component, path))
-            mounts = self._mounts.get(component)
-            source = path if mounts is None else static_pod.to_host_path(path, mounts)
-            if source:
-                out.append(FileRequest(component, role, path, mode, source, named_by))
-            else:
-                why = "it is inside the container of a static pod, not on the host"
-                self._unread.append(
-                    Unread(source=f"{path} ({role} of {component})", why=why, path=path)
-                )
-
-        for component, role, path, secret, name in documents.referenced_files(self._flags):
-            want(component, role, path, "secret" if secret else "plain", name)
-        for flag in self._flags:
-            if flag.component == "kubelet" and flag.name in _DIRECTORIES:
-                want("kubelet", "config", flag.value, _DIRECTORIES[flag.name])
-        for document in self._documents:
-            for setting in document.settings:
-                if document.role == "admission" and _PLUGIN.fullmatch(setting.key):
-                    path = posixpath.join(posixpath.dirname(document.path), setting.value)
-                    want(document.component, "admission plugin", path, "plain")
-                elif document.component == "kubelet" and setting.key == "staticPodPath":
-                    want("kubelet", "static pods", setting.value.rstrip("/"), "manifests")
-        return out
-
-    def _document(self, request: FileRequest, path: str, data: bytes) -> None:
-        trees = self._trees(path, data)
-        if trees:
-            self._contents[path] = data
-        for node in trees:
-            self._documents.append(documents.document(node, request.component, request.role, path))
-
-    def _trees(self, path: str, data: bytes) -> list[Node]:
-        """Return the parsed YAML documents of a configuration file, or [] if it cannot be parsed
-        completely."""
-        try:
-            trees = list(from_yaml(data))
-        except Unparsable as error:
-            self._unread.append(Unread(source=path, why=f"line {error.line}: {error}"))
-            return []
-        if why := next((w for tree in trees if (w := size_limit_error(tree))), ""):
-            self._unread.append(Unread(source=path, why=why))
-            return []
-        return trees
-
-    def reading(self) -> HostConfigSnapshot:
-        use = HostUse(
-            host=self._host,
-            flags=tuple(self._flags),
-            documents=tuple(self._documents),
-            variables=tuple(self._variables),
-            api_references=tuple(self._references),
-            runtime=self._runtime,
-            pause_tag=self._pause_tag,
-            selinux=self._selinux,
-            last_subordinate_id=self._last_id,
-            unread=tuple(dict.fromkeys(self._unread)),
+    def add_unit(self, name: str, component: str) -> None:
+        """Add a systemd unit. Its process contributes only values that its files do not explain."""
+        if (unit := self._files.unit(name, component)) is None:
+            self.unread.append(Unread(source=name, why=_UNREADABLE))
+            return
+        self.unread += [Unread(source=path, why=_UNREADABLE) for path in unit.unreadable_files]
+        self.variables += unit.variables()
+        defined = {f"{variable.name}={variable.value}" for variable in unit.variables()}
+        running = {}
+        main, cgroup = (
+            unit.properties.get("MainPID") or "0",
+            unit.properties.get("ControlGroup", ""),
         )
-        return HostConfigSnapshot(use=use, contents=self._contents)
+        request = f"{component}:{main}:{cgroup}"
+        for row in self.read("process", request, name).rows if main != "0" else ():
+            match row:
+                case ["arguments", pid, data]:
+                    words = [((word, 0), "") for word in decode(data).split("\0") if word]
+                    running[int(pid)] = flags_of(component, words)
+                case ["variable", pid, text, *_] if text not in defined:
+                    key, _, value = text.partition("=")
+                    self.variables.append(
+                        Variable(component=component, name=key, value=value, path=f"process {pid}")
+                    )
+        self._add_flags(merged(unit.flags(), running))
+
+    def add_manifests(self, directory: str) -> None:
+        """Add the static pods in a directory."""
+        if not self._is_new("kubelet", directory := directory.rstrip("/")):
+            return
+        for path in self.read("manifests", directory, optional=True).text.splitlines():
+            trees, error = self.read("text", path).documents
+            # The kubelet skips a file that it cannot parse. That matters only for a component.
+            if error and posixpath.splitext(posixpath.basename(path))[0] in COMPONENTS:
+                self.unread.append(Unread(source=path, why=error))
+            for node in trees:
+                self.references += documents.api_references(node, path)
+                for found in static_pod.components(node, path):
+                    self.variables += found.variables
+                    self._mounts[found.name] = found.mounts
+                    self._add_flags(found.flags)
+
+    def _add_flags(self, flags: Sequence[FlagUse]) -> None:
+        self.flags += flags
+        for component, role, path, secret, name in documents.referenced_files(flags):
+            self._add_file(component, role, path, secret, name in _MAY_BE_ABSENT)
+        for flag in (f for f in flags if f.component == "kubelet"):
+            if flag.name == "pod-manifest-path":
+                self.add_manifests(flag.value)
+            elif flag.name == "config-dir" and self._is_new("kubelet", flag.value):
+                source = f"{flag.value} (config of kubelet)"
+                for path in self.read("drop-ins", flag.value.rstrip("/"), source).text.splitlines():
+                    self._add_file("kubelet", "config", path)
+
+    def _add_file(
+        self, component: str, role: str, path: str, secret: bool = False, optional: bool = False
+    ) -> None:
+        """Add a configuration file, given the path at which the component sees it."""
+        if not self._is_new(component, path):
+            return
+        mounts, purpose = self._mounts.get(component), f"({role} of {component})"
+        if not (source := path if mounts is None else static_pod.to_host_path(path, mounts)):
+            why = "it is inside the container of a static pod, not on the host"
+            self.unread.append(Unread(source=f"{path} {purpose}", why=why, path=path))
+            return
+        file = self.read("kinds" if secret else "text", source, f"{source} {purpose}", optional)
+        if secret and file.ok:
+            self.documents.append(documents.secret_document(file.text, component, role, path))
+            return
+        trees, error = file.documents
+        if error:
+            self.unread.append(Unread(source=path, why=error))
+        for node in trees:
+            self.contents[path] = file.data
+            self.documents.append(document := documents.document(node, component, role, path))
+            for setting in document.settings:
+                if role == "admission" and _PLUGIN.fullmatch(setting.key):
+                    plugin = posixpath.join(posixpath.dirname(path), setting.value)
+                    self._add_file(component, "admission plugin", plugin)
+                elif component == "kubelet" and setting.key == "staticPodPath":
+                    self.add_manifests(setting.value)
+
+    def _is_new(self, component: str, path: str) -> bool:
+        """Mark a component's path as visited, and return whether it is absolute and was not yet."""
+        is_new = path.startswith("/") and (component, path) not in self._visited
+        self._visited.add((component, path))
+        return is_new

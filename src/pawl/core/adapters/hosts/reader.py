@@ -10,16 +10,17 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
+from functools import partial
 from importlib import resources
 from typing import Any
 
 import msgspec
 
-from pawl.core.adapters.hosts import hashing, unit_reader
+from pawl.core.adapters.hosts import etcd_settings, hashing, unit_reader
 from pawl.core.adapters.hosts.connection import Connections
-from pawl.core.adapters.hosts.etcd_settings import EtcdSettingsReader
 from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.adapters.hosts.runtimes import pods
+from pawl.core.adapters.hosts.snapshot import evaluate
 from pawl.core.adapters.hosts.startup import inspection
 from pawl.core.model.architectures import to_goarch
 from pawl.core.model.errors import InspectionFailed
@@ -94,7 +95,6 @@ class HostReader:
     ) -> None:
         self._connections = connections
         self._layout = layout
-        self._etcd = EtcdSettingsReader(connections, timeout)
         self._etcd_data = etcd_data
         self._timeout = timeout
         self._clock = clock
@@ -120,7 +120,8 @@ class HostReader:
         brief = known is not None and known.reachable and complete
         settings = known.component("etcd").settings if known and brief else None
         if "etcd" in host.roles and not brief:
-            settings = await self._etcd.read(host.name, self._layout)
+            inspect = partial(etcd_settings.of_layout, self._layout)
+            settings = await evaluate(self._connections, host.name, inspect, self._timeout)
         binaries = self._binaries.get(host.name, {})
         result, before, responded_at = await self._connections.query_timed(
             host.name,

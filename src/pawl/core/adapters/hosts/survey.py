@@ -2,22 +2,26 @@
 
 from __future__ import annotations
 
-import base64
 import re
-from collections import defaultdict
-from importlib import resources
 
 import msgspec
 
+from pawl.core.adapters.hosts import etcd_settings
 from pawl.core.adapters.hosts.connection import Connections
-from pawl.core.adapters.hosts.etcd_settings import EtcdSettingsReader
-from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.adapters.hosts.runtimes.manifest import Manifest
-from pawl.core.model.errors import StepFailed, Unreachable
+from pawl.core.adapters.hosts.snapshot import (
+    DEFAULT_MANIFESTS,
+    EMPTY,
+    HostSnapshot,
+    decode,
+    evaluate,
+)
+from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.flags import normalize
 from pawl.core.model.facts.survey import SurveyedComponent, SurveyedHost
+from pawl.core.model.settings.layout import STATIC_PODS
 
-SCRIPT = resources.files("pawl.core.adapters.hosts").joinpath("survey.sh").read_text()
+_VIP_PODS = ("kube-vip.yaml", "kube-vip.yml", "keepalived.yaml", "keepalived.yml")
 _START = re.compile(r"^ExecStart=\{[^;\n]*; argv\[\]=(.*?) ; ", re.MULTILINE)
 
 
@@ -25,86 +29,65 @@ async def survey(
     connections: Connections, host: str, seconds: float, proc: str = "/proc"
 ) -> SurveyedHost:
     """Return the components that run on a host. Raises `Unreachable`."""
-    argv = ["/bin/sh", "-s", "--", proc]
-    result = await connections.run(host, argv, timeout=seconds, stdin=SCRIPT)
-    if not result.out.rstrip().endswith("\nend"):
-        raise Unreachable(
-            f"discovering the components on {host} failed: {result.error_line[-300:]}"
+    return await evaluate(connections, host, lambda files: inspect(files, proc), seconds)
+
+
+def inspect(files: HostSnapshot, proc: str = "/proc") -> SurveyedHost:
+    """Return the components that systemd and the kubelet run, according to a snapshot."""
+    rows = files.get("survey", proc).rows
+    single = {row[0]: row[1] for row in rows if len(row) == 2}
+    read_only = {row[1] for row in rows if row[0] == "read-only"}
+    units: dict[tuple[str, str], SurveyedComponent] = {}
+    for _, component, unit, words, properties in (row for row in rows if row[0] == "binary"):
+        start = _START.search(decode(properties))
+        found = SurveyedComponent(
+            component=component,
+            unit=unit,
+            start=tuple(start[1].split()) if start else (),
+            flags=normalize(decode(words).splitlines()[1:]),
+            read_only=component in read_only,
+            settings=etcd_settings.of_unit(files, unit) if component == "etcd" else None,
         )
-    seen, reader = parse(host, result.out), EtcdSettingsReader(connections, seconds)
-
-    async def with_settings(instance: SurveyedComponent) -> SurveyedComponent:
-        if instance.component != "etcd":
-            return instance
-        if instance.unit:
-            settings = await reader.of_unit(host, instance.unit)
-        else:
-            settings = await reader.of_pod(host, f"{seen.manifests}/etcd.yaml")
-        return msgspec.structs.replace(instance, settings=settings)
-
-    components = tuple([await with_settings(running) for running in seen.components])
-    return msgspec.structs.replace(seen, components=components)
-
-
-def parse(host: str, out: str) -> SurveyedHost:
-    """Parse the output of the script survey.sh, which discovers the components on a host. Raise
-    `Unreachable` if it is malformed."""
-    with parsing_output_of(host):
-        return _parse_lines(out)
-
-
-def _parse_lines(out: str) -> SurveyedHost:
-    single: dict[str, str] = {}
-    addresses: list[str] = []
-    components: dict[str, dict[str, SurveyedComponent]] = defaultdict(dict)  # by component and unit
-    balancer, file = "", ""
-    read_only: set[str] = set()
-    for line in out.split("\n"):
-        match line.split("\t"):
-            case ["address", address]:
-                addresses.append(address)
-            case ["binary", component, unit, words, encoded_properties]:
-                properties = _text(encoded_properties)
-                start = _START.search(properties)
-                components[component].setdefault(
-                    unit,
-                    SurveyedComponent(
-                        component=component,
-                        unit=unit,
-                        start=tuple(start[1].split()) if start else (),
-                        flags=normalize(_text(words).splitlines()[1:]),
-                    ),
-                )
-            case ["pod", component, manifest]:
-                flags = _flags(_text(manifest), component)
-                components[component] = {"": SurveyedComponent(component=component, flags=flags)}
-            case ["read-only", component]:
-                read_only.add(component)
-            case ["haproxy", path, text]:
-                file, balancer = path, _text(text)
-            case [key, value]:
-                single[key] = value
-    return SurveyedHost(
+        units.setdefault((component, unit), found)
+    host = SurveyedHost(
         name=single.get("hostname", ""),
-        addresses=tuple(addresses),
-        manifests=single.get("manifests", "").rstrip("/"),
-        api_server_url=single.get("api-server-url", ""),
+        addresses=tuple(row[1] for row in rows if row[0] == "address"),
         vip_service=single.get("vip-service", ""),
-        components=tuple(
-            msgspec.structs.replace(p, read_only=p.component in read_only)
-            for units in components.values()
-            for p in units.values()
-        ),
-        balancer=balancer,
-        balancer_file=file,
+        components=tuple(units.values()),
+        balancer=files.get("haproxy", single.get("haproxy", "")).text,
+        balancer_file=single.get("haproxy", ""),
         socat="socat" in single,
         rpm="rpm" in single,
         unpackaged="unpackaged" in single,
     )
+    kubelet = host.component("kubelet")
+    return _with_kubelet_files(files, host, kubelet) if kubelet else host
 
 
-def _text(data: str) -> str:
-    return base64.b64decode(data).decode("utf-8", "replace")
+def _with_kubelet_files(
+    files: HostSnapshot, host: SurveyedHost, kubelet: SurveyedComponent
+) -> SurveyedHost:
+    """Add the kubelet's API server URL and static pods. A pod takes precedence over a unit."""
+    configured = files.get("text", kubelet.flag("--config")).document.text("staticPodPath")
+    directory = (kubelet.flag("--pod-manifest-path") or configured or DEFAULT_MANIFESTS).rstrip("/")
+    clusters = files.get("yaml", kubelet.flag("--kubeconfig")).document.get("clusters") or EMPTY
+    pods = {
+        name: SurveyedComponent(
+            component=name,
+            flags=_flags(file.text, name),
+            settings=etcd_settings.of_pod(files, file.path) if name == "etcd" else None,
+        )
+        for name in STATIC_PODS
+        if (file := files.get("text", f"{directory}/{name}.yaml")).ok
+    }
+    vip_pods = [path for name in _VIP_PODS if files.get("path", path := f"{directory}/{name}").ok]
+    return msgspec.structs.replace(
+        host,
+        manifests=directory,
+        api_server_url=next((each.text("cluster", "server") for each in clusters.items()), ""),
+        vip_service=host.vip_service or next(iter(vip_pods), ""),
+        components=(*(c for c in host.components if c.component not in pods), *pods.values()),
+    )
 
 
 def _flags(manifest: str, component: str) -> tuple[str, ...]:

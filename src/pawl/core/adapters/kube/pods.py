@@ -31,7 +31,7 @@ def workload_of(meta: MetaPart) -> str:
 
 def pod_of(pod: MovingPod) -> Pod:
     owner = pod.metadata.controller
-    labels, annotations = pod.metadata.labels or {}, pod.metadata.annotations or {}
+    labels = pod.metadata.labels or {}
     cpu, memory, _, _ = pod_requests(pod.spec)
     containers = (*(pod.status.containers or ()), *(pod.status.inits or ()))
     waiting = (c.state.waiting.reason for c in containers if c.state and c.state.waiting)

@@ -16,8 +16,10 @@ from msgspec.structs import replace
 from pawl.app.discovery.hosts import DiscoveredHost
 from pawl.app.discovery.layout import detect_layout
 from pawl.core.adapters.hosts.connection import Connections
-from pawl.core.adapters.hosts.etcd_settings import EtcdSettingsReader
+from pawl.core.adapters.hosts.etcd_settings import of_pod, of_unit
 from pawl.core.adapters.hosts.remote_output import RemoteResult
+from pawl.core.adapters.hosts.snapshot import evaluate
+from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import edits, etcd_flags
 from pawl.core.model.facts.etcd_settings import EtcdSettings
 from pawl.core.model.facts.survey import SurveyedComponent, SurveyedHost
@@ -32,15 +34,15 @@ pytestmark = pytest.mark.anyio
 QUOTA = str(8 * 1024**3)
 
 
-def reader(directory: Path) -> EtcdSettingsReader:
-    async def query(host: str, argv: Sequence[str], *, timeout: float, stdin: str) -> RemoteResult:
+def local_host(directory: Path) -> Connections:
+    async def query(host: str, argv: Sequence[str], *, stdin: str, **_: object) -> object:
         path = f"{directory}:{os.environ['PATH']}"
         result = subprocess.run(
             argv, input=stdin, capture_output=True, text=True, check=True, env={"PATH": path}
         )
-        return RemoteResult(code=0, out=result.stdout, err=result.stderr)
+        return RemoteResult(code=0, out=result.stdout, err=result.stderr), 0.0, 0.0
 
-    return EtcdSettingsReader(cast(Connections, SimpleNamespace(query=query)), 10.0)
+    return cast(Connections, SimpleNamespace(query_timed=query))
 
 
 async def pod(directory: Path, mounts: dict[str, str], **container: Any) -> EtcdSettings:
@@ -53,7 +55,9 @@ async def pod(directory: Path, mounts: dict[str, str], **container: Any) -> Etcd
     manifest = directory / "etcd.yaml"
     spec = {"containers": [{"name": "etcd", **container}], "volumes": volumes}
     manifest.write_text(yaml.safe_dump({"spec": spec}))
-    settings = await reader(directory).of_pod("h", "/absent", str(manifest))
+    settings = await evaluate(
+        local_host(directory), "h", lambda files: of_pod(files, "/absent", str(manifest)), 10.0
+    )
     assert settings is not None
     return settings
 
@@ -68,7 +72,9 @@ async def unit(directory: Path, command: str, file: str, *directives: str) -> Et
     systemctl = directory / "systemctl"
     systemctl.write_text("#!/bin/sh\ncat <<'END'\n" + "\n".join(lines) + "\nEND\n")
     systemctl.chmod(0o755)
-    settings = await reader(directory).of_unit("h", "etcd.service")
+    settings = await evaluate(
+        local_host(directory), "h", lambda files: of_unit(files, "etcd.service"), 10.0
+    )
     assert settings is not None
     return settings
 
@@ -192,3 +198,9 @@ async def test_upgrade_never_writes_a_flag_that_a_variable_sets(tmp_path: Path) 
 async def test_specifiers_are_expanded(tmp_path: Path) -> None:
     settings = await unit(tmp_path, "/bin/etcd --data-dir=%S/%p", "", "Environment=ETCD_NAME=%H")
     assert (settings.value("--name"), settings.data_dir) == (os.uname().nodename, "/var/lib/etcd")
+
+
+async def test_unreadable_manifest_is_an_error_and_not_a_missing_member(tmp_path: Path) -> None:
+    os.mkfifo(manifest := f"{tmp_path}/etcd.yaml")
+    with pytest.raises(Unreachable, match="not a readable regular file"):
+        await evaluate(local_host(tmp_path), "h", lambda files: of_pod(files, manifest), 10.0)

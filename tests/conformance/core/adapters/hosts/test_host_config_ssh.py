@@ -226,7 +226,7 @@ async def test_oversized_file_is_reported_as_unreadable(
     connections: Connections, tmp_path: Path
 ) -> None:
     (tmp_path / "kube-proxy.env").write_text(f"FLAGS=--config={tmp_path}/proxy.yaml\n")
-    (tmp_path / "proxy.yaml").write_bytes(b"#" * 300_000)
+    (tmp_path / "proxy.yaml").write_bytes(b"#" * 1_100_000)
     use = (await read(connections, tmp_path)).use
     assert any("larger than" in u.why for u in use.unread)
 

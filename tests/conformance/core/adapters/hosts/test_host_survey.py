@@ -94,10 +94,21 @@ async def test_units_static_pods_and_haproxy_are_detected(
     )
     (tmp_path / "kubelet.yaml").write_text(f"kind: X\nstaticPodPath: {manifests}/\n")
     (tmp_path / "haproxy.cfg").write_text(HAPROXY)
+    (tmp_path / "kubeconfig").write_text("clusters:\n- cluster:\n    server: https://[::1]:6443\n")
+    (manifests / "kube-vip.yml").touch()
     own = "/system.slice"
     config = f"--config={tmp_path}/kubelet.yaml"
     process(proc, 7, "/opt/etcd (deleted)", f"{own}/etcd.service", "etcd", "-data-dir", "/d")
-    process(proc, 8, "/usr/bin/kubelet", f"{own}/kubelet.service", "kubelet", config)
+    process(
+        proc,
+        8,
+        "/usr/bin/kubelet",
+        f"{own}/kubelet.service",
+        "kubelet",
+        config,
+        "--kubeconfig",
+        f"{tmp_path}/kubeconfig",
+    )
     process(proc, 9, "/usr/bin/kube-apiserver", "/kubepods/pod1/abc", "kube-apiserver")
     process(proc, 10, "/usr/sbin/haproxy", f"{own}/haproxy.service", "haproxy", "-f",
             f"{tmp_path}/haproxy.cfg")  # fmt: skip
@@ -124,6 +135,8 @@ async def test_units_static_pods_and_haproxy_are_detected(
     assert scheduler
     assert (scheduler.unit, scheduler.flags) == ("", ("--leader-elect",))
     assert seen.unpackaged, "no package owns the file"
+    assert seen.api_server_url == "https://[::1]:6443"
+    assert seen.vip_service == f"{manifests}/kube-vip.yml"
     assert seen.manifests == str(manifests)
     assert seen.component("kube-apiserver") is None  # It has no manifest, so it is a workload.
     assert "server cp-1 10.0.0.11:6443" in seen.balancer

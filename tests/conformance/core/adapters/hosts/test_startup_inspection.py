@@ -16,7 +16,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from pawl.core.adapters.hosts.startup.files import SCRIPT, Files
+from pawl.core.adapters.hosts.snapshot import SCRIPT, HostSnapshot
 from pawl.core.adapters.hosts.startup.inspection import inspect
 from pawl.core.model.facts.cluster import ClusterState, Host, Installed, Node
 from pawl.core.model.findings import Finding
@@ -142,7 +142,7 @@ class Machine:
             Installed(component="kubelet", state="up"),
         )
         host = Host(name="h", address="", hostname=self.hostname, installed=installed)
-        files, environment = Files(), {"PATH": f"{self.root}/bin:{os.environ['PATH']}"}
+        files, environment = HostSnapshot(), {"PATH": f"{self.root}/bin:{os.environ['PATH']}"}
         for root in ("/sys/fs/cgroup", "/sys/fs/cgroup/memory"):  # hide those of the test host
             for name in ("kubepods", "kubepods.slice"):
                 files.add(f"path\t{root}/{name}\tmissing\t\t")
@@ -498,6 +498,6 @@ def test_secrets_do_not_leave_the_host(machine: Machine, form: str) -> None:
 def test_inactive_unit_without_flags_is_not_inspected() -> None:
     """A machine image can contain a kube-proxy unit that a control plane host never starts."""
     host = Host(name="h", address="", installed=(Installed(component="kube-proxy", state="down"),))
-    files = Files()
+    files = HostSnapshot()
     inspect(host, LayoutConfig(), files)
     assert not files.take_requests()

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from pawl.core.adapters.hosts.snapshot import HostSnapshot
 from pawl.core.adapters.hosts.startup import boot, stored
 from pawl.core.adapters.hosts.startup.credentials import Inspector
-from pawl.core.adapters.hosts.startup.files import Files
 from pawl.core.adapters.hosts.startup.kubelet import Settings
 from pawl.core.adapters.hosts.startup.launch import from_flags
 from pawl.core.model.facts.cluster import ClusterState, Host, Installed, Node
@@ -87,7 +87,7 @@ def read(root: Path, changes: Tree) -> str:
 
 
 def problems(root: Path, changes: Tree, host: Host = HOST) -> tuple[BootProblem, ...]:
-    state, files = stored.StoredState(read(root, changes)), Files()
+    state, files = stored.StoredState(read(root, changes)), HostSnapshot()
     files.add(f"path\t/var/lib/etcd\tok\t{encoded('/data/etcd')}\t")
     launch = from_flags("kubelet", changes.get("flags", "").split(), "")
     return boot.problems(state, host, LAYOUT, files, Settings(Inspector("kubelet", files), launch))

@@ -4,7 +4,7 @@ when they start.
 A component can run for a year with a configuration that it could no longer start with. The upgrade
 is its first restart, and a rollback does not help because the old binary fails in the same way.
 
-`files` reads from the host, `credentials` checks certificates and kubeconfigs, `kubelet` checks the
-kubelet's requirements, `stored` and `boot` read and check the boot configuration, and `inspection`
-combines them into `Host` facts.
+`credentials` checks certificates and kubeconfigs, `kubelet` checks the kubelet's requirements,
+`stored` and `boot` read and check the boot configuration, and `inspection` combines them into
+`Host` facts.
 """

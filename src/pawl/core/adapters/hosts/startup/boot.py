@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from pawl.core.adapters.hosts.runtimes.containerd import CRI_PLUGINS, cri_settings
-from pawl.core.adapters.hosts.startup.files import Files
+from pawl.core.adapters.hosts.snapshot import HostSnapshot
 from pawl.core.adapters.hosts.startup.kubelet import KERNEL_DEFAULTS, Settings
 from pawl.core.adapters.hosts.startup.stored import FIREWALL, RUNTIME_UNITS, StoredState
 from pawl.core.model.facts.cluster import Host
@@ -45,7 +45,11 @@ class _FstabEntry(NamedTuple):
 
 
 def problems(
-    stored: StoredState, host: Host, layout: LayoutConfig, files: Files, kubelet: Settings | None
+    stored: StoredState,
+    host: Host,
+    layout: LayoutConfig,
+    files: HostSnapshot,
+    kubelet: Settings | None,
 ) -> tuple[BootProblem, ...]:
     """Return the reasons why a host would not return to service after a reboot.
 
@@ -246,7 +250,7 @@ def _missing_devices(stored: StoredState) -> Iterator[BootProblem]:
 
 
 def _data_mounts(
-    stored: StoredState, host: Host, files: Files, kubelet: Settings | None
+    stored: StoredState, host: Host, files: HostSnapshot, kubelet: Settings | None
 ) -> Iterator[BootProblem]:
     """Report data directories on a file system that was mounted manually or is in memory."""
     etcd = tuple(filter(None, host.component("etcd").etcd_settings.directories("")))

@@ -14,7 +14,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 from cryptography.utils import CryptographyDeprecationWarning
 
-from pawl.core.adapters.hosts.startup.files import EMPTY, File, Files, Mode
+from pawl.core.adapters.hosts.snapshot import EMPTY, File, HostSnapshot, Mode
 from pawl.core.formats.host_config.static_pod import to_host_path
 from pawl.core.formats.yaml_node import Node
 from pawl.core.model.facts.cluster import Certificate, Expiry
@@ -54,7 +54,7 @@ class Inspector:
     """
 
     component: str
-    files: Files
+    files: HostSnapshot
     mounts: dict[str, str] | None = None
     problems: list[StartupProblem] = field(default_factory=list)
     leaves: list[Leaf] = field(default_factory=list)

@@ -3,30 +3,23 @@ host's observed state."""
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import suppress
 
 from msgspec.structs import replace
 
 from pawl.core.adapters.hosts.connection import Connections
-from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.adapters.hosts.runtimes.manifest import Manifest, ManifestError
+from pawl.core.adapters.hosts.snapshot import EMPTY, File, HostSnapshot, evaluate
 from pawl.core.adapters.hosts.startup import boot, kubelet, stored, trust
 from pawl.core.adapters.hosts.startup.credentials import Inspector, certificate_facts, relative_to
-from pawl.core.adapters.hosts.startup.files import EMPTY, SCRIPT, File, Files
 from pawl.core.adapters.hosts.startup.launch import Launch, from_flags, of_pod, of_unit
 from pawl.core.formats.host_config.static_pod import to_host_path
-from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.cluster import Host, Installed
 from pawl.core.model.facts.startup import ApiServerTrust
 from pawl.core.model.settings.layout import CONTAINERD, LayoutConfig
 from pawl.core.model.text import single_line
 
 ADMIN_KUBECONFIG = "/etc/kubernetes/admin.conf"
-_MAX_ROUNDS = 6
-"""The maximum number of rounds of reading files that refer to other files. The longest chain leads
-from a systemd unit through its process, configuration file and kubeconfig to a certificate."""
-_MAX_OUTPUT = 8 << 20
 _CLIENTS = ("kubelet", "kube-controller-manager", "kube-scheduler")
 """The components for which pawl records the URL of the API server that they connect to, in
 `Host.api_server_urls`."""
@@ -63,30 +56,15 @@ async def read(connections: Connections, host: Host, layout: LayoutConfig, timeo
     Raises:
         Unreachable: The host did not respond, or its output is malformed.
     """
-    files, output, result = Files(), "", host
     state = await stored.read(connections, host, layout, timeout)
-    for _ in range(_MAX_ROUNDS):
-        with parsing_output_of(host.name):
-            files.add(output)
-            result = await asyncio.to_thread(inspect, host, layout, files, state)
-        if not (requests := files.take_requests()):
-            break
-        argv = ["/bin/sh", "-s", "--", *requests]
-        # One round runs openssl for each key, which takes longer than a poll on a busy host.
-        response, _, _ = await connections.query_timed(
-            host.name, argv, timeout=3 * timeout, stdin=SCRIPT, max_bytes=_MAX_OUTPUT
-        )
-        if not f"\n{response.out}".rstrip().endswith("\nend"):
-            raise Unreachable(
-                f"Reading the startup files on {host.name} failed with exit code {response.code}: "
-                f"{response.error_line[-300:]}"
-            )
-        output = response.out
-    return result
+    # The host runs openssl for each key, which takes longer than a poll on a busy host.
+    return await evaluate(
+        connections, host.name, lambda files: inspect(host, layout, files, state), 3 * timeout
+    )
 
 
 def inspect(
-    host: Host, layout: LayoutConfig, files: Files, state: stored.StoredState | None = None
+    host: Host, layout: LayoutConfig, files: HostSnapshot, state: stored.StoredState | None = None
 ) -> Host:
     """Check the startup files that have been read from a host so far, and return the host's state
     with the results. Any other files that the check needs are queued to be read. The host's boot
@@ -249,7 +227,7 @@ def _check_pair(inspector: Inspector, flag: str, certificate: str, key: str) -> 
     )
 
 
-def _manifests(files: Files, directory: str) -> dict[str, tuple[str, ...]]:
+def _manifests(files: HostSnapshot, directory: str) -> dict[str, tuple[str, ...]]:
     """Return the files that the kubelet runs as pods, by pod name.
 
     The kubelet skips directories, dot files and anything that is not a Pod

@@ -13,9 +13,9 @@ import re
 from cryptography.x509.oid import NameOID
 from msgspec.structs import replace
 
+from pawl.core.adapters.hosts.snapshot import File
 from pawl.core.adapters.hosts.startup import trust
 from pawl.core.adapters.hosts.startup.credentials import Inspector, Kubeconfig, relative_to
-from pawl.core.adapters.hosts.startup.files import File
 from pawl.core.adapters.hosts.startup.launch import Launch, Value
 from pawl.core.model.facts.startup import KubeletIdentity
 from pawl.core.model.text import single_line

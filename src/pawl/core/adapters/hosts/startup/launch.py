@@ -6,8 +6,8 @@ import posixpath
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from pawl.core.adapters.hosts.snapshot import EMPTY, File
 from pawl.core.adapters.hosts.startup.credentials import Inspector
-from pawl.core.adapters.hosts.startup.files import EMPTY, File
 from pawl.core.formats.host_config import static_pod
 from pawl.core.formats.host_config.units import Unit, flags_of
 from pawl.core.model.facts.flags import parse_bool
