@@ -7,7 +7,7 @@ from typing import Any, TypeVar, overload
 import msgspec
 
 T = TypeVar("T")
-Data = bytes | str | msgspec.Raw
+Data = bytes | memoryview | str | msgspec.Raw
 
 
 @overload
