@@ -8,18 +8,15 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from pawl.app.operator_commands import plan_author_from
 from pawl.core.decision import approvals
 from pawl.core.engine.run_journal import APPROVALS
 from pawl.core.model import replay
 from pawl.core.model.errors import JournalLost, PawlError
-from pawl.core.model.events import Evidence
+from pawl.core.model.events import Notified, PlanAuthor
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, RunState
 from pawl.core.ports.journal import Journal
 
-NOTIFIED_EVIDENCE = "notified"
-"""Name of the journal entry that records the ID of a delivered notification."""
 TAIL_EVENTS = 20
 """Number of journal events to read from the end of a run to find its outcome. The outcome is not
 always the last event, because post-upgrade checks write further events."""
@@ -56,10 +53,10 @@ class JournalSummary:
         approval_events, self._cursors[0] = journal.since(self._cursors[0], APPROVALS)
         for event in approval_events:
             self.plan_approvals = replay.apply(self.plan_approvals, event)
-            if authorship := plan_author_from(event):
-                self.authors[authorship.digest].add(authorship.by)
-            if isinstance(event, Evidence) and event.name == NOTIFIED_EVIDENCE:
-                self.notifications.add(event.data)
+            if isinstance(event, PlanAuthor):
+                self.authors[event.digest].add(event.by)
+            if isinstance(event, Notified):
+                self.notifications.add(event.id)
         run = next(iter(journal.runs()), "")
         self._plan_digests = (self._requested_plan,) if self._requested_plan else journal.plans()
         if run != self.view.run:

@@ -16,14 +16,14 @@ import anyio
 from msgspec.structs import replace
 
 from pawl import __version__
-from pawl.app.journal_summary import NOTIFIED_EVIDENCE, JournalSummary
+from pawl.app.journal_summary import JournalSummary
 from pawl.app.session.complete import Session
 from pawl.check.ports.notifier import Undeliverable
 from pawl.core.decision.cluster_status import ClusterStatus, status_after_run, status_of_plan
 from pawl.core.decision.run_notifications import alert_for, notification
 from pawl.core.engine.concurrent import first_exception
 from pawl.core.engine.run_journal import APPROVALS
-from pawl.core.model.events import Evidence
+from pawl.core.model.events import Notified
 from pawl.core.model.run_state import ENDED
 from pawl.output.suggested import with_user_options
 
@@ -81,12 +81,7 @@ async def notify_status(
                     continue
                 journal_summary.notifications.add(pending.id)
                 session.journal.append(
-                    Evidence(
-                        at=session.clock.now(),
-                        run=APPROVALS,
-                        name=NOTIFIED_EVIDENCE,
-                        data=pending.id,
-                    )
+                    Notified(at=session.clock.now(), run=APPROVALS, id=pending.id)
                 )
     return delivered
 

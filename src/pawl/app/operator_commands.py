@@ -8,16 +8,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import msgspec
-
 from pawl.app.launch import has_live_runner
 from pawl.app.selection import load_plan, require_same_cluster, require_unfinished
 from pawl.core.decision.approvals import approval_names, approval_request
 from pawl.core.decision.rehearsal_policy import rehearsal_blocker
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.errors import PawlError, Refused
-from pawl.core.model.events import Aborted, AnyEvent, Approved, Evidence, Paused, Resumed
-from pawl.core.model.json_input import decode_json
+from pawl.core.model.events import (
+    Aborted,
+    Approved,
+    Paused,
+    PlanAuthor,
+    Resumed,
+)
 from pawl.core.model.plan import Plan
 from pawl.core.model.rehearsal import ACCEPT_FAILURE, Verdict
 from pawl.core.model.run_state import APPLICATION_HEALTH, ENDED, GATES, RunState
@@ -27,9 +30,6 @@ if TYPE_CHECKING:  # importing these at runtime would load the whole upgrade eng
     from pawl.app.cluster import Cluster
     from pawl.app.report import PromotionBlocker
     from pawl.core.engine.cluster_ports import ClusterPorts
-
-PLAN_AUTHOR_EVIDENCE = "plan-author"
-"""Name of the journal entry that records the author of an upgrade plan."""
 
 
 def approve(
@@ -123,26 +123,11 @@ def accept_regressions(cluster: ClusterPorts, run: str, *, by: str, why: str) ->
     return tuple(view.regressions)
 
 
-class PlanAuthor(msgspec.Struct, frozen=True, kw_only=True):
-    """The author of a plan, recorded so that teams can require approval by a different person."""
-
-    digest: str
-    by: str
-
-
 def record_plan_author(cluster: ClusterPorts, plan: Plan, *, by: str) -> None:
     """Record the author of a plan in the journal."""
-    data = msgspec.json.encode(PlanAuthor(digest=plan.digest, by=by)).decode()
     cluster.journal.append(
-        Evidence(at=cluster.clock.now(), run=APPROVALS, name=PLAN_AUTHOR_EVIDENCE, data=data)
+        PlanAuthor(at=cluster.clock.now(), run=APPROVALS, digest=plan.digest, by=by)
     )
-
-
-def plan_author_from(event: AnyEvent) -> PlanAuthor | None:
-    """Return the plan author stored in a journal event, or None for other kinds of event."""
-    if not isinstance(event, Evidence) or event.name != PLAN_AUTHOR_EVIDENCE:
-        return None
-    return decode_json(event.data, PlanAuthor)
 
 
 def run_now(cluster: ClusterPorts, plan: Plan, *, why: str, by: str) -> Approved:

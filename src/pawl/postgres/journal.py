@@ -13,7 +13,7 @@ from uuid import uuid4
 import msgspec
 
 from pawl.core.adapters.store import entries
-from pawl.core.model.events import AnyEvent, E, Evidence, of_type
+from pawl.core.model.events import AnyEvent, E, of_type
 from pawl.core.model.plan import Plan
 from pawl.core.model.redaction import redact_messages
 from pawl.core.ports.journal import PREPARATION
@@ -92,16 +92,6 @@ class PostgresJournal:
             entries.like_pattern(kind),
         )
         return of_type((entries.decode_event(self._database, *row) for row in rows), kind)
-
-    def evidence(self, name: str) -> tuple[Evidence, ...]:
-        rows = self._database.execute(
-            "SELECT id, body FROM pawl.events WHERE cluster = %s AND strpos(body, %s) > 0 "
-            """AND starts_with(body, '{"event":"evidence",') ORDER BY id""",
-            self._cluster,
-            msgspec.json.encode(name).decode(),
-        )
-        events = (entries.decode_event(self._database, *row) for row in rows)
-        return tuple(e for e in events if isinstance(e, Evidence) and e.name == name)
 
     def save_plan(self, plan: Plan) -> None:
         self._database.execute(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pawl.core.model.events import AnyEvent, E, Evidence, of_type
+from pawl.core.model.events import AnyEvent, E, of_type
 from pawl.core.model.plan import Plan
 from pawl.core.model.redaction import redact_messages
 from pawl.core.ports.journal import PREPARATION
@@ -38,9 +38,6 @@ class MemoryJournal:
 
     def find(self, kind: type[E]) -> list[E]:
         return of_type(self.entries, kind)
-
-    def evidence(self, name: str) -> tuple[Evidence, ...]:
-        return tuple(e for e in self.entries if isinstance(e, Evidence) and e.name == name)
 
     def save_plan(self, plan: Plan) -> None:
         self._plans.setdefault(plan.digest, plan)

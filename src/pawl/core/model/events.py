@@ -6,21 +6,18 @@ so losing it affects reports but not the safety of the cluster.
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterable
 from typing import Literal, TypeVar
 
 import msgspec
 
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.json_input import decode_json
 from pawl.core.model.names import OptionalVersion
 from pawl.core.model.outages import Baseline, Coverage, Outage, Regression
 from pawl.core.model.pod_network import NodeResult
 from pawl.core.model.rehearsal import Rehearsal
 from pawl.core.model.verification import BacktestResult, MetricEvaluation, Outcome
 
-T = TypeVar("T")
 E = TypeVar("E", bound="Event")
 
 
@@ -132,12 +129,11 @@ class Quarantined(Event, frozen=True, kw_only=True, tag="quarantined"):
     host: str = ""
 
 
-class Evidence(Event, frozen=True, kw_only=True, tag="evidence"):
-    """A journal event that stores a named JSON value for the run's report, such as an inventory or
-    the results of etcd's HashKV call."""
+class PlanAuthor(Event, frozen=True, kw_only=True, tag="plan-author"):
+    """The author of a plan, recorded so that teams can require approval by a different person."""
 
-    name: str
-    data: str
+    digest: str
+    by: str
 
 
 class HealthChecksStarted(Event, frozen=True, kw_only=True, tag="metric-checks-started"):
@@ -347,6 +343,12 @@ class PackResults(Detail, frozen=True, kw_only=True, tag="pack-results"):
     outcomes: tuple[Outcome, ...]
 
 
+class Notified(Detail, frozen=True, kw_only=True, tag="notified"):
+    """The notification with this ID was delivered."""
+
+    id: str
+
+
 class InternalError(Detail, frozen=True, kw_only=True, tag="internal-error"):
     """A step failed because of a bug in pawl."""
 
@@ -366,7 +368,8 @@ AnyEvent = (
     | Resumed
     | Aborted
     | RunEnded
-    | Evidence
+    | PlanAuthor
+    | Notified
     | Quarantined
     | HealthChecksStarted
     | HealthChecksEvaluated
@@ -395,17 +398,6 @@ AnyEvent = (
     | PackResults
     | InternalError
 )
-
-
-def decode_evidence(events: Iterable[Event], name: str, kind: type[T]) -> list[T]:
-    """Return the values that the journal's `Evidence` events store under `name`, decoded as the
-    type `kind`. Malformed values are skipped."""
-    values = []
-    for event in events:
-        if isinstance(event, Evidence) and event.name == name:
-            with contextlib.suppress(msgspec.DecodeError):
-                values.append(decode_json(event.data, kind))
-    return values
 
 
 def of_type(events: Iterable[Event], kind: type[E]) -> list[E]:

@@ -22,7 +22,7 @@ def decode_json(data: Data, kind: Any = Any, *, strict: bool = True) -> Any:
             for deep nesting and for invalid UTF-8.
     """
     try:
-        return msgspec.json.decode(data, type=kind, strict=strict)
+        return msgspec.json.decode(data, type=kind, strict=strict)  # noqa: TID251
     except RecursionError as error:
         raise msgspec.DecodeError("the JSON is nested too deeply") from error
     except UnicodeError as error:

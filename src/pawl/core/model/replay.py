@@ -17,13 +17,13 @@ from pawl.core.model.events import (
     Detail,
     EffectDone,
     EffectIntended,
-    Evidence,
     HealthChecksEvaluated,
     HealthChecksStarted,
     Milestone,
     NetworkBaseline,
     NodesDeleted,
     Paused,
+    PlanAuthor,
     Quarantined,
     RegressionsFound,
     Rehearsed,
@@ -286,7 +286,7 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
             return replace(view, network_baseline=event.results)
         case Rehearsed():
             return _with_rehearsal(view, event.result)
-        case Detail() | Evidence():
+        case Detail() | PlanAuthor():
             return view
         case _:
             assert_never(event)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol, TypedDict
 
-from pawl.core.model.events import AnyEvent, E, Evidence
+from pawl.core.model.events import AnyEvent, E
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState
 
@@ -58,11 +58,6 @@ class Journal(Protocol):
 
     def find(self, kind: type[E]) -> list[E]:
         """Return the events of one type from all runs, oldest first."""
-        ...
-
-    def evidence(self, name: str) -> tuple[Evidence, ...]:
-        """Return the report data, such as an inventory or etcd hashes, that any upgrade run stored
-        in the journal under this name, oldest first."""
         ...
 
     def save_plan(self, plan: Plan) -> None: ...

@@ -164,7 +164,7 @@ _DEEP = "nested too deeply"
 
 def _decoded(data: bytes, schema: type[T], line: int) -> T:
     try:
-        return msgspec.json.decode(data, type=schema)
+        return msgspec.json.decode(data, type=schema)  # noqa: TID251
     except msgspec.ValidationError as error:
         raise Unparsable(f"not a Kubernetes object: {error}", line) from error
     except msgspec.DecodeError as error:

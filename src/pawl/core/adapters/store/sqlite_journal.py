@@ -20,7 +20,7 @@ from pawl.core.adapters.store import entries
 from pawl.core.adapters.store.append_only import open_append_only
 from pawl.core.adapters.store.entries import JOURNAL_FAILURE_ADVICE, validate_digest
 from pawl.core.model.errors import JournalLost
-from pawl.core.model.events import AnyEvent, E, Evidence, of_type
+from pawl.core.model.events import AnyEvent, E, of_type
 from pawl.core.model.plan import Plan
 from pawl.core.model.redaction import redact_messages
 from pawl.core.ports.journal import PREPARATION
@@ -137,16 +137,6 @@ class SqliteJournal:
                 (entries.like_pattern(kind),),
             ).fetchall()
         return of_type((entries.decode_event(self.path, *row) for row in rows), kind)
-
-    def evidence(self, name: str) -> tuple[Evidence, ...]:
-        with self._translate_errors("read"):
-            rows = self._db.execute(
-                'SELECT id, body FROM events WHERE body LIKE \'{"event":"evidence",%\' '
-                "AND instr(body, ?) ORDER BY id",
-                (msgspec.json.encode(name).decode(),),
-            ).fetchall()
-        events = (entries.decode_event(self.path, *row) for row in rows)
-        return tuple(e for e in events if isinstance(e, Evidence) and e.name == name)
 
     def save_plan(self, plan: Plan) -> None:
         with self._translate_errors("written"):
