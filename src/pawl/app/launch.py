@@ -73,7 +73,7 @@ def exited_process_output(state_dir: Path, since: float) -> str:
         if has_launched_process(state_dir) or (state_dir / LAUNCH_FILE).stat().st_mtime < since:
             return ""
         return (
-            single_line((state_dir / LOG_FILE).read_text(errors="replace"))[-LOG_EXCERPT_CHARS:]
+            single_line((state_dir / LOG_FILE).read_text("utf-8", "replace"))[-LOG_EXCERPT_CHARS:]
             or "no output"
         )
     except OSError:
@@ -114,6 +114,6 @@ def has_launched_process(state_dir: Path) -> bool:
     Processes on other hosts are not detected; the lock and the Lease prevent concurrent runs.
     """
     try:
-        return is_alive_locally((state_dir / LAUNCH_FILE).read_text(encoding="utf-8"))
+        return is_alive_locally((state_dir / LAUNCH_FILE).read_text("utf-8"))
     except (OSError, UnicodeDecodeError):
         return False

@@ -110,7 +110,9 @@ class DetachedRunner:
 
     def _open(self) -> IO[str]:
         self.log.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        return open(os.open(self.log, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600), "a+")
+        return open(
+            os.open(self.log, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600), "a+", encoding="utf-8"
+        )
 
 
 def _start(

@@ -72,7 +72,7 @@ def describe_checkout(repository: Repository, *folders: Path) -> str:
 def read_versions_text(file: Path) -> str:
     """Return the contents of the versions file. Raises `Refused` if it cannot be read."""
     try:
-        return file.read_text()
+        return file.read_text("utf-8")
     except (OSError, UnicodeError) as error:
         cause = error.strerror if isinstance(error, OSError) else "not a text file"
         raise Refused(

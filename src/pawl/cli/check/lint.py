@@ -85,7 +85,7 @@ def lint(
         root = root.parent
     linter = Linter(
         ManifestChecker(release_data, target),
-        parse(codeowners.read_text(errors="replace")) if codeowners else None,
+        parse(codeowners.read_text("utf-8", "replace")) if codeowners else None,
         root=root,
         exclude=exclude,
     )

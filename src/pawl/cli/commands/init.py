@@ -364,7 +364,7 @@ def certificate_files(
     """
     names = ("ca", "cert", "key") if etcd else ()
     files = {base / etcd[name]: text for name, text in zip(names, credentials, strict=True)}
-    conflicts = [f for f, text in files.items() if f.exists() and f.read_text() != text]
+    conflicts = [f for f, text in files.items() if f.exists() and f.read_text("utf-8") != text]
     if conflicts and not force:
         raise ConfigError("pawl init", [f"{file}: {FOREIGN_FILE}" for file in conflicts])
     return files

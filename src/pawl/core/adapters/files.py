@@ -101,11 +101,11 @@ async def lock_with_progress(
     while True:
         with flock(path, wait=False) as acquired:
             if acquired:
-                await anyio.Path(path).write_text(str(os.getpid()))
+                await anyio.Path(path).write_text(str(os.getpid()), encoding="utf-8")
                 yield waited
                 return
             if not waited:
-                holder = await anyio.Path(path).read_text() or "unknown"
+                holder = await anyio.Path(path).read_text("utf-8") or "unknown"
                 report(ArtifactProgress(text=f"process {holder} {activity}; waiting for it"))
         waited = True
         await anyio.sleep(0.3)

@@ -96,7 +96,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
         """Return the bearer token, or "". A token file is reread each time because it can
         rotate."""
         return (
-            Path(self.user.token_file).read_text()
+            Path(self.user.token_file).read_text("utf-8")
             if self.user.token_file
             else self.user.token or ""
         ).strip()
@@ -173,7 +173,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     def _pem(self, data: str | None, name: str | None) -> str:
         if data:
             return base64.b64decode(data).decode()
-        return Path(name).read_text() if name else ""
+        return Path(name).read_text("utf-8") if name else ""
 
 
 def current_context(path: Path) -> Context:

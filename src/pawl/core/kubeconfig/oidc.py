@@ -124,7 +124,9 @@ def _save(path: Path, user: str, tokens: dict[str, str]) -> None:
     if tokens.items() <= settings.items():
         return
     settings.update(tokens)
-    with tempfile.NamedTemporaryFile("w", dir=path.parent, prefix=".pawl-", delete=False) as file:
+    with tempfile.NamedTemporaryFile(
+        "w", dir=path.parent, prefix=".pawl-", delete=False, encoding="utf-8"
+    ) as file:
         if os.geteuid() == 0:  # keep the owner under sudo
             os.fchown(file.fileno(), path.stat().st_uid, path.stat().st_gid)
         yaml.safe_dump(document, file, sort_keys=False)

@@ -58,12 +58,14 @@ def load_key_pair(context: ssl.SSLContext, pem: str) -> None:
     file, readable only by its owner, elsewhere.
     """
     if hasattr(os, "memfd_create"):
-        with open(os.memfd_create("pawl-credential", os.MFD_CLOEXEC), "w") as file:
+        with open(
+            os.memfd_create("pawl-credential", os.MFD_CLOEXEC), "w", encoding="utf-8"
+        ) as file:
             file.write(pem)
             file.flush()
             context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", password=_no_passphrase)
         return
-    with tempfile.NamedTemporaryFile("w") as named:
+    with tempfile.NamedTemporaryFile("w", encoding="utf-8") as named:
         named.write(pem)
         named.flush()
         context.load_cert_chain(named.name, password=_no_passphrase)

@@ -99,7 +99,7 @@ class Terraform:
         root = self.directory.resolve()
         data = root / self._environment.get("TF_DATA_DIR", ".terraform")
         try:
-            found = json.loads((data / "modules" / "modules.json").read_text())
+            found = json.loads((data / "modules" / "modules.json").read_text("utf-8"))
         except FileNotFoundError:
             return ()
         directories = {(root / m["Dir"]).resolve() for m in found["Modules"]}
@@ -167,12 +167,12 @@ class Terraform:
         argv, file = (*self._command, "apply", *flags), str(self._plan_file)
         saved, self._saved = self._saved, None  # Terraform needs the file even if pawl exits
         code = await self.applies.run((*argv, file), self._environment)
-        if code and _VARIABLE_MISMATCH in self.applies.log.read_text(errors="replace"):
+        if code and _VARIABLE_MISMATCH in self.applies.log.read_text("utf-8", "replace"):
             code = await self.applies.run((*argv, *self._variables, file), self._environment)
         self._saved = saved
         self.discard()
         if code:
-            output = self.applies.log.read_text(errors="replace")
+            output = self.applies.log.read_text("utf-8", "replace")
             raise StepFailed(self._error_message("apply", output))
 
     @property

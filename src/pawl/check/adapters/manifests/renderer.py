@@ -173,7 +173,7 @@ def _without_dependencies(chart: str, without: Sequence[str], scratch: str) -> s
             metadata["dependencies"] = [
                 d for d in metadata.get("dependencies") or () if d.get("name") not in without
             ]
-            (copy / part.name).write_text(json.dumps(metadata))
+            (copy / part.name).write_text(json.dumps(metadata), encoding="utf-8")
         elif part.name not in ("Chart.lock", "requirements.lock"):
             (copy / part.name).symlink_to(part)
     return str(copy)

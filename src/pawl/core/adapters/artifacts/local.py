@@ -88,7 +88,7 @@ class LocalDirectory:
         """
         checksum_file = directory / "SHA256SUMS"
         local_checksums = (
-            parse_checksums(checksum_file.read_text(errors="replace"))
+            parse_checksums(checksum_file.read_text("utf-8", "replace"))
             if checksum_file.is_file()
             else {}
         )

@@ -120,7 +120,7 @@ def _key_pair_problems(section: str, cert: Path, key: Path) -> Iterator[str]:
     except OSError as error:
         yield f"{section}.cert: {cert} or {key} cannot be read: {error.strerror}"
     else:
-        if why := expiry_problem(cert.read_text()):
+        if why := expiry_problem(cert.read_text("utf-8")):
             yield f"{section}.cert: {cert} {why}"
 
 

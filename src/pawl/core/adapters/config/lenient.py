@@ -52,7 +52,7 @@ def _journal_only_config(path: Path, previous_name: str) -> Config | None:
     merge. `previous_name` is the old name of a cluster that was renamed during an unfinished run.
     """
     try:
-        lines = _LINE.findall(path.read_text(errors="replace"))
+        lines = _LINE.findall(path.read_text("utf-8", "replace"))
     except OSError:
         return None
     settings = {key: value for key, _, value in lines}

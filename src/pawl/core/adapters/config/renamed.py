@@ -59,7 +59,7 @@ def _has_multiple_clusters(folder: Path) -> bool:
     found = 0
     for file in folder.glob("*.y*ml"):
         with suppress(OSError):  # for example, a file of another user
-            found += bool(_CLUSTER.search(file.read_text(errors="replace")))
+            found += bool(_CLUSTER.search(file.read_text("utf-8", "replace")))
         if found > 1:
             return True
     return False

@@ -101,7 +101,7 @@ def host_keys(route: Route) -> HostKeys:
     """Return the entries of the route's known_hosts files that apply to its host."""
     found: HostKeys = ([], [], [])
     for file in filter(os.path.isfile, route.known_hosts):
-        known = _parse_known_hosts(Path(file).read_text(errors="replace"))
+        known = _parse_known_hosts(Path(file).read_text("utf-8", "replace"))
         for name in dict.fromkeys(route.key_names):
             matched = known.match(name, "", None if route.port == 22 else route.port)
             for keys, more in zip(found, matched[:3], strict=True):

@@ -251,7 +251,7 @@ def _known_hosts(options: dict[str, str]) -> list[str]:
 def _lines(file: str, depth: int = 0) -> Iterator[tuple[str, list[str]]]:
     """Yield the option and values of each line in an OpenSSH configuration and its includes."""
     with suppress(OSError):
-        for line in Path(file).read_text(errors="replace").splitlines():
+        for line in Path(file).read_text("utf-8", "replace").splitlines():
             with suppress(ValueError):  # `ssh -G` reports syntax errors.
                 option, value, *more = shlex.split(line.replace("=", " ", 1), comments=True)
                 yield option.lower(), [value, *more]

@@ -149,7 +149,7 @@ def start(
                 process.kill()
                 process.wait()
             (out_dir / PID_FILE).unlink(missing_ok=True)
-            log_tail = (out_dir / LOG_FILE).read_text().strip()[-2000:]
+            log_tail = (out_dir / LOG_FILE).read_text("utf-8").strip()[-2000:]
             raise PawlError(
                 f"the prober did not start measuring{late}: "
                 + (log_tail or f"it printed no output; see {out_dir / LOG_FILE}")
@@ -191,7 +191,7 @@ class ProberProcess:
 
     def set_load(self, load: Load) -> None:
         with suppress(OSError):  # a full disk must not affect the upgrade
-            (self._out_dir / LOAD_FILE).write_text(load)
+            (self._out_dir / LOAD_FILE).write_text(load, encoding="utf-8")
 
     async def keep(self) -> None:
         return
@@ -251,7 +251,7 @@ def start_time(pid: int, proc: Path = Path("/proc")) -> int | None:
     if not proc.is_dir():
         return _portable_start_time(pid)
     try:
-        fields = (proc / str(pid) / "stat").read_text().rpartition(")")[2].split()
+        fields = (proc / str(pid) / "stat").read_text("utf-8").rpartition(")")[2].split()
     except OSError:
         return None
     return None if fields[0] in "ZX" else int(fields[19])

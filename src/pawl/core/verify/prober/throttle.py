@@ -68,7 +68,7 @@ class Throttle:
         while True:
             with suppress(OSError, ValueError):  # the file is missing or is being written
                 if (stamp := self._load_file.stat().st_mtime_ns) != modified:
-                    self._load = Load(self._load_file.read_text())
+                    self._load = Load(self._load_file.read_text("utf-8"))
                     modified, seen_at = stamp, clock()
             if clock() - seen_at > ABANDONED_SECONDS:
                 self._load = Load.PAUSED

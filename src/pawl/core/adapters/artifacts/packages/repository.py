@@ -440,7 +440,7 @@ class _LocalRepository:
         """Return the file names in the directory and the checksums from its SHA256SUMS file."""
         checksum_file = self._directory / "SHA256SUMS"
         checksums = (
-            parse_checksums(checksum_file.read_text(errors="replace"))
+            parse_checksums(checksum_file.read_text("utf-8", "replace"))
             if checksum_file.is_file()
             else {}
         )
