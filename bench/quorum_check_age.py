@@ -1,6 +1,6 @@
 """Measure the age of the quorum check when a command to stop an etcd member reaches its host.
 
-`policy.timeouts.check_ttl` limits this age. The benchmark follows the sequence of a real stop (read
+`CHECK_TTL_SECONDS` limits this age. The benchmark follows the sequence of a real stop (read
 the host's uptime, poll etcd, run a command under the host's lock), but sends the no-op `claim`
 command, so nothing changes. The age is measured by reading the uptime again after the command, so
 it is slightly overestimated.

@@ -1,4 +1,4 @@
-"""The class that `chaos.provider` names in the pawl.yaml of a lab."""
+"""The class that `chaos_provider` names in the pawl.yaml of a lab."""
 
 from __future__ import annotations
 
@@ -11,11 +11,10 @@ from pawl.core.verify.analysis.pack import Check
 
 
 class LabChaos:
-    """Injects faults into the lab that `chaos.options.lab` names."""
+    """Injects faults into the lab that has the cluster's name."""
 
     def __init__(self, config: Config) -> None:
-        options = config.chaos.options if config.chaos else {}
-        self._lab = open_lab(options.get("lab", config.cluster))
+        self._lab = open_lab(config.cluster)
 
     def inject_fault(self, check: Check) -> AbstractAsyncContextManager[str]:
         """Run the chaos experiment of a verification pack's check while the context is active."""

@@ -17,7 +17,7 @@ from lab.spec import CLUSTER_ROLES, LabSpec, MachineSpec
 from lab.store import LabDir, write
 from pawl.core.model.settings.access import ApiConfig, EtcdConfig, SshConfig
 from pawl.core.model.settings.artifacts import ArtifactsConfig
-from pawl.core.model.settings.config import ChaosConfig, Config
+from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.machines import HostConfig, Role
@@ -38,7 +38,7 @@ HIGH_PROBE_RATES = {
     "idle_per_second": 50,
 }
 """The probe settings of benchmarks and fault tests, which must detect the briefest failures."""
-_SOAK = SoakConfig(etcd=10, control_plane=10, node=5, add_on=5, final=5)
+_SOAK = SoakConfig(etcd=10, control_plane=10, node=5)
 
 # Blocking health checks would need a soak long enough to measure new pods, so they only report.
 _METRIC_CHECKS = MetricChecksPolicy(mode="advisory", interval=10)
@@ -107,7 +107,7 @@ def build(lab: LabSpec, directory: LabDir, machines: list[MachineSpec]) -> Confi
             kubeconfig=str(directory.kubeconfig),
         ),
         load_balancer=LoadBalancerConfig(host="lb", drain_timeout=4),
-        chaos=ChaosConfig(provider="lab.chaos_provider:LabChaos", options={"lab": lab.name}),
+        chaos_provider="lab.chaos_provider:LabChaos",
         artifacts=_artifacts(lab),
         backup=BackupConfig(directory=str(directory.path / "backups")),
         policy=PolicyConfig(

@@ -117,7 +117,7 @@ def initialize(lab: Lab, home: Path) -> Pawl:
     config = yaml.safe_load(pawl.config.read_text())
     assert config["ssh"] == {"ask_sudo_password": True, "forward": True}
     config["artifacts"] = msgspec.to_builtins(load_config(lab.dir.config).artifacts)
-    config["policy"] = {"soak": QUICK["soak"] | {"final": 5}}
+    config["policy"] = {"soak": QUICK["soak"]}
     config["probes"] = {"api_per_second": 1, "etcd_writes_per_second": 2}
     pawl.config.write_text(yaml.safe_dump(config | {"state": f"{home}/state"}))
     return pawl

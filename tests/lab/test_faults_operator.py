@@ -52,7 +52,7 @@ def test_all_configuration_errors_are_reported_together(
     data["ssh"]["key"] = str(tmp_path / "no-such-key")
     data["api"]["endpoint"] = data["api"]["endpoint"].replace("https", "http")
     data["hosts"][1]["address"] = data["hosts"][0]["address"]
-    data["policy"]["attempts"] = 0
+    data["policy"]["reboot"] = "sometimes"
     path = tmp_path / "pawl.yaml"
     path.write_text(yaml.safe_dump(data))
     for command in (("run",), ("plan", "--etcd", "3.6"), ("status",)):
@@ -64,7 +64,7 @@ def test_all_configuration_errors_are_reported_together(
             "no-such-key",
             "is not https; pawl requires TLS for the API",
             "have the same address",
-            "policy.attempts:",
+            "policy.reboot:",
         ):
             assert sentence in done.stderr, f"{sentence!r} not in\n{done.stderr}"
     assert start_times(etcd_cluster) == before

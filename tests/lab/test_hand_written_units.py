@@ -131,7 +131,7 @@ def test_cluster_is_rolled_back_upgraded_and_restored_without_changing_its_layou
     install_by_hand(cluster)
     known, config = run_init(lab, tmp_path)
     config |= {"artifacts": msgspec.to_builtins(known.artifacts), "probes": PROBES}
-    config |= {"policy": {"soak": QUICK["soak"] | {"final": 5}}, "state": f"{tmp_path}/state"}
+    config |= {"policy": {"soak": QUICK["soak"]}, "state": f"{tmp_path}/state"}
     (tmp_path / "pawl.yaml").write_text(yaml.safe_dump(config))
     pawl = Pawl(lab, tmp_path / "pawl.yaml")
     files, before = control_plane_files(cluster), pawl.complete_status()

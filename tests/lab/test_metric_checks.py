@@ -162,7 +162,7 @@ def settings(lab: Lab) -> Callable[..., Pawl]:
         }
         gates = {"mode": "block", "interval": 2, "soak_extension": patience, "on_fail": on_fail}
         config["policy"] |= {"metric_checks": gates, "packs": [str(p) for p in packs]}
-        config["policy"]["soak"] |= {"node": soak, "final": soak}
+        config["policy"]["soak"] |= {"node": soak}
         lab.dir.config.write_text(yaml.safe_dump(config))
         return Pawl(lab)
 

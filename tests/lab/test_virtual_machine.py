@@ -49,7 +49,7 @@ def pawl_with_defaults(lab: Lab, directory: Path) -> Pawl:
     known, written = run_init(lab, directory)
     additions = {
         "artifacts": msgspec.to_builtins(known.artifacts),
-        "policy": {"soak": QUICK["soak"] | {"final": 5}},
+        "policy": {"soak": QUICK["soak"]},
     }
     (directory / "pawl.yaml").write_text(yaml.safe_dump(merged(written, additions)))
     return Pawl(lab, directory / "pawl.yaml")

@@ -537,15 +537,12 @@ async def test_machine_is_removed_only_after_its_volumes_detach() -> None:
     assert 0 <= gone - detached_at[0] < 1.0
 
 
-@pytest.mark.parametrize("seconds", [300.0, 40.0])
 @virtual
-async def test_machine_is_kept_if_its_volumes_do_not_detach(seconds: float) -> None:
+async def test_machine_is_kept_if_its_volumes_do_not_detach() -> None:
     cluster = fast_cluster()
-    policy = replace(FAST_POLICY, timeouts=replace(FAST_POLICY.timeouts, volume_detach=seconds))
-    cluster.config = replace(cluster.config, policy=policy)
     target = replacing(prepare_node_upgrade(cluster))
     cluster.world.nodes["worker-1"].volumes = 2
     result = await run_plan(cluster, plan_with_drain_forecast(cluster, target))
     assert result.outcome == "failed"
-    assert f"2 volumes are still attached to worker-1 after {seconds:.0f} s" in result.why
+    assert "2 volumes are still attached to worker-1 after 300 s" in result.why
     assert not [c for c in cluster.world.changes if c.verb in ("delete-node", "remove-machine")]

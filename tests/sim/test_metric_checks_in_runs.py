@@ -54,7 +54,7 @@ from support.sim.metrics_server import SimMetrics
 
 POLICY = PolicyConfig(
     approvals=(),
-    soak=SoakConfig(etcd=20.0, control_plane=20.0, node=300.0, final=300.0),
+    soak=SoakConfig(etcd=20.0, control_plane=20.0, node=300.0),
     metric_checks=MetricChecksPolicy(mode="block", soak_extension=1200.0),
 )
 
@@ -185,7 +185,7 @@ async def test_metrics_that_disappear_with_the_last_node_pause_the_final_soak() 
 
 @virtual
 async def test_final_soak_is_omitted_if_it_is_zero_or_checks_are_off() -> None:
-    none = replace(POLICY, soak=replace(POLICY.soak, final=0.0))
+    none = replace(POLICY, soak=replace(POLICY.soak, node=0.0))
     off = replace(POLICY, metric_checks=MetricChecksPolicy(mode="off"))
     assert [len(soaks(MonitoredUpgrade(policy=p))) for p in (POLICY, none, off)] == [2, 1, 1]
     unmeasured = SimCluster(policy=POLICY)

@@ -100,7 +100,10 @@ def wait_reasons(cluster: SimCluster) -> list[str]:
 @virtual
 async def test_run_uses_the_pace_of_its_plan() -> None:
     """Later changes to the pace in pawl.yaml have no effect."""
-    for pace, cap, settles in ((Pace(), 2, True), (Pace(settle=0.0, min_starts=4), 4, False)):
+    for pace, cap, settles in (
+        (Pace(), 2, True),
+        (Pace(settle=0.0, max_starts_ratio=0.4), 4, False),
+    ):
         cluster = with_dependency_chain()
         cluster.config = replace(cluster.config, policy=replace(FAST_POLICY, pace=pace))
         plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))

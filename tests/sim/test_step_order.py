@@ -36,7 +36,7 @@ from support.sim.harness import RUN, Crash, build_plan, resume, run_plan, virtua
 EXAMPLES = int(os.environ.get("PAWL_EXAMPLES", "15"))
 """Kept low, as in tests/property. Set PAWL_EXAMPLES=500 for a thorough search."""
 RELEASES = {"1.37": "1.37.2", "3.6": "3.6.14"}
-LONG_TIMEOUTS = TimeoutConfig(member_healthy=7200.0, member_caught_up=3600.0, machine_ready=3600.0)
+LONG_TIMEOUTS = TimeoutConfig(member_healthy=7200.0, machine_ready=3600.0)
 
 
 class Crashes:

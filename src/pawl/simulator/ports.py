@@ -16,10 +16,10 @@ import msgspec
 from pawl.core.model.errors import CheckExpired, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Host
 from pawl.core.model.kube.facts import Workloads
-from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.version import Minor, Version
 from pawl.core.ports.artifacts import Artifact, ArtifactFile, ProgressCallback, ignore_progress
 from pawl.core.ports.etcd import Hash, MemberRevision, Snapshot
+from pawl.core.ports.hosts import CHECK_TTL_SECONDS
 from pawl.core.ports.lease import LeaseRecord
 from pawl.core.ports.observer import ALL_PARTS, StatePart
 from pawl.simulator import watchdog
@@ -34,7 +34,6 @@ OBSERVE = 0.3
 REFRESH = 0.1
 CONNECT_TIMEOUT_SECONDS = 5.0
 """The time until a client gives up on a machine that is powered off."""
-CHECK_TTL_SECONDS = TimeoutConfig().check_ttl
 
 
 class SimClock(SimPort):

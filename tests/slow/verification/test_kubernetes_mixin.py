@@ -41,7 +41,7 @@ pytestmark = pytest.mark.full
 CONFIG = MetricsConfig(url="http://sim")
 POLICY = PolicyConfig(
     approvals=(),
-    soak=SoakConfig(node=600.0, final=600.0),
+    soak=SoakConfig(node=600.0),
     metric_checks=MetricChecksPolicy(mode="block"),
 )
 OLD, NEW = "1.36.0", "1.37.0"

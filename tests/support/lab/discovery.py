@@ -44,7 +44,7 @@ def with_lab_settings(directory: Path, artifacts: ArtifactsConfig, /, **over: An
     config = directory / "pawl.yaml"
     additions = {
         "artifacts": msgspec.to_builtins(artifacts),
-        "policy": {"soak": dict.fromkeys(("etcd", "control_plane", "node", "add_on", "final"), 5)},
+        "policy": {"soak": dict.fromkeys(("etcd", "control_plane", "node"), 5)},
         "state": str(directory / "state"),
     }
     written = yaml.safe_load(config.read_text())

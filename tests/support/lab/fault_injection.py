@@ -36,7 +36,7 @@ from support.lab.pawl_process import RECOVERY_TIMEOUT_SECONDS, Event, Pawl, Pawl
 OLD, NEW = "3.5.33", "3.6.14"
 QUICK: dict[str, Any] = {
     "retry_delay": 1,
-    "soak": {"etcd": 1, "control_plane": 1, "node": 1, "add_on": 1},
+    "soak": {"etcd": 1, "control_plane": 1, "node": 1},
     "limits": {"min_api_servers": 1},
 }
 """A policy with short soaks. Tests that expect a timeout set their own."""

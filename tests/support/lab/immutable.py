@@ -21,7 +21,7 @@ from support.lab.pawl_process import Pawl
 
 OLD, NEW = KUBERNETES["1.30"], KUBERNETES["1.31"]
 OLD_ETCD, NEW_ETCD = ETCD["3.4"], ETCD["3.5"]
-_SOAKS = dict.fromkeys(("etcd", "control_plane", "node", "final"), 5)
+_SOAKS = dict.fromkeys(("etcd", "control_plane", "node"), 5)
 _GROUP_SETTINGS = ("MinSize", "MaxSize", "DesiredCapacity", "SuspendedProcesses", "Tags")
 
 

@@ -26,7 +26,6 @@ from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.findings import finding
 from pawl.core.model.plan import Plan, decode, encode
-from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import planner, render
 from pawl.core.release_data.rows import latest_patches_by_minor
@@ -279,7 +278,7 @@ class FakeJournal:
         )
 
 
-def test_past_durations_are_used_unless_policy_overrides_them() -> None:
+def test_past_durations_are_used_for_predictions() -> None:
     state = cluster()
     first = make_plan(parse_goal(to="1.37.0"), state)
     known = past_step_durations(FakeJournal(first, "failed"))  # type: ignore[arg-type]
@@ -287,10 +286,8 @@ def test_past_durations_are_used_unless_policy_overrides_them() -> None:
     step = "control-plane/1.37.0/upgrade/cp-1"
     again = planner.plan(state, first.target, config(state), experience=known).step(step)
     assert (again.seconds, again.estimate_source) == (11.0, "runs")  # (2 x 13 + 7) / 3
-    fixed = config(state, policy=PolicyConfig(durations={"upgrade-api-server": 30.0}))
-    reported = planner.plan(state, first.target, fixed, experience=known)
-    assert (reported.step(step).seconds, reported.step(step).estimate_source) == (30.0, "setting")
-    assert "Predicted times: 3 steps from policy.durations." in render.text(reported)
+    reported = planner.plan(state, first.target, config(state), experience=known)
+    assert "Predicted times: 3 steps from earlier runs of this cluster." in render.text(reported)
     assert "Predicted times" not in render.text(first)
 
 

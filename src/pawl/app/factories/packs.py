@@ -36,8 +36,8 @@ def pack_runner(path: Path, config: Config, client: Callable[[], KubeClient]) ->
         return await commands.run(check.command(), path.parent, check.env, check.timeout)
 
     experiments = None
-    if config.chaos is not None:
-        experiments = load_class("chaos.provider", config.chaos.provider)(config).inject_fault
+    if config.chaos_provider:
+        experiments = load_class("chaos_provider", config.chaos_provider)(config).inject_fault
     return PackRunner(
         pack=pack,
         commands=command,

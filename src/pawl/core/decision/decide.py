@@ -38,6 +38,8 @@ from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.preflight import drift, interrupted, invariants, quorum
 from pawl.core.scheduling import scheduling
 
+MAX_ATTEMPTS = 3
+"""The number of times that a step may fail before the run halts."""
 POLL_SECONDS = 1.0
 """Seconds between polls while a run waits for the cluster."""
 
@@ -189,7 +191,7 @@ def _may_start(
     rollout: RolloutProgress | None,
 ) -> Start | Wait | Halt:
     history = view.step(step.id)
-    if history.failures >= policy.attempts:
+    if history.failures >= MAX_ATTEMPTS:
         return Halt(
             why=f"{step.id} failed {counted(history.failures, 'time')}. Last error: "
             f"{history.last_failure} Fix the cause, then run `pawl run`.",
@@ -200,7 +202,7 @@ def _may_start(
     if history.failures and 0 <= since < policy.retry_delay:
         return Wait(
             why=f"{step.id} failed ({history.last_failure}) and will be retried, attempt "
-            f"{history.failures + 1} of {policy.attempts}.",
+            f"{history.failures + 1} of {MAX_ATTEMPTS}.",
             until=now - since + policy.retry_delay,
             step=step.id,
         )

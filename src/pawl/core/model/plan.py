@@ -32,7 +32,7 @@ from pawl.core.model.settings.pace import Pace
 from pawl.core.model.waivers import Waiver
 
 Phase = Literal["preflight", "etcd", "control-plane", "nodes", "add-ons", "verify"]
-EstimateSource = Literal["default", "pods", "runs", "setting", "fixed"]
+EstimateSource = Literal["default", "pods", "runs", "fixed"]
 """The source of a step's time estimate (see `pawl.core.scheduling.predict`)."""
 ApiClients = Literal["api endpoint", "api new"]
 API_CLIENTS: dict[ApiClients, str] = {
@@ -41,7 +41,7 @@ API_CLIENTS: dict[ApiClients, str] = {
 }
 """The clients that an API server restart affects behind a proxy without a readiness check, keyed by
 the probe that represents them."""
-SCHEMA = 21
+SCHEMA = 22
 KEEP = "keep"
 """The keyword that an operator passes instead of an etcd version to leave etcd unchanged."""
 

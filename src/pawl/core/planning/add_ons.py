@@ -121,7 +121,7 @@ def _upgrade(draft: Draft, add_on: AddOnConfig, releases: list[str]) -> None:
         _install(draft, action)
         draft.add(
             f"{_step_id_prefix(action)}/soak",
-            Soak(scope="add-on", seconds=draft.config.policy.soak.add_on),
+            Soak(scope="add-on", seconds=draft.config.policy.soak.node),
             why=f"Monitors the cluster with the new version of {name_of(add_on.workload)}.",
         )
 

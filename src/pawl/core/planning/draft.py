@@ -148,7 +148,7 @@ class Draft:
         )
         if satisfied and not keep:
             return
-        balancer, durations = self.config.load_balancer, self.config.policy.durations
+        balancer = self.config.load_balancer
         extra_seconds = predict.load_balancer_seconds(
             action, self.state, balancer.times if balancer else None
         )
@@ -156,7 +156,7 @@ class Draft:
             self.state
         ) + api_server_stops.extra_shutdown_seconds(action, self.state)
         seconds, estimate_source = predict.predict_step_seconds(
-            action, durations, self.drain_seconds, self.experience, extra_seconds
+            action, self.drain_seconds, self.experience, extra_seconds
         )
         self._assert_invariants(step_id, action)
         self.steps.append(

@@ -80,10 +80,10 @@ def _last_soak(draft: Draft, target: Version) -> None:
     changed = any(
         isinstance(s.action, UpgradeNode | ReplaceMachine) and s.action.node for s in draft.steps
     )
-    if checks_enabled and changed and policy.soak.final:
+    if checks_enabled and changed and policy.soak.node:
         draft.add(
             f"nodes/{target}/soak",
-            Soak(scope=FINAL_SOAK, seconds=policy.soak.final),
+            Soak(scope=FINAL_SOAK, seconds=policy.soak.node),
             phase="verify",
             why="Evaluates the metric checks for the last nodes before the run completes.",
         )

@@ -173,12 +173,10 @@ def points_of_no_return(plan: Plan) -> list[str]:
 
 
 def prediction_sources(plan: Plan) -> str:
-    """Return a line that names the sources of the plan's step duration estimates (earlier runs or
-    settings), or "" if all are built-in defaults."""
-    counts = Counter(str(s.estimate_source) for s in plan.steps)
-    sources = {"runs": "earlier runs of this cluster", "setting": "policy.durations"}
-    parts = [f"{counted(counts[k], 'step')} from {how}" for k, how in sources.items() if counts[k]]
-    return f"Predicted times: {', '.join(parts)}." if parts else ""
+    """Return a line with the number of step durations that come from earlier runs, if any."""
+    count = sum(step.estimate_source == "runs" for step in plan.steps)
+    line = f"Predicted times: {counted(count, 'step')} from earlier runs of this cluster."
+    return line if count else ""
 
 
 def findings(found: Iterable[Finding]) -> list[str]:

@@ -21,6 +21,10 @@ from pawl.core.model.facts.etcd_settings import EtcdSettings
 from pawl.core.model.packages import Capability
 from pawl.core.ports.artifacts import Download
 
+CHECK_TTL_SECONDS = 1.0
+"""The maximum time between checking the other replicas and stopping an etcd member or API server.
+The host rejects a stop command that arrives later, and pawl repeats the check."""
+
 
 class StagedFile(msgspec.Struct, frozen=True, kw_only=True):
     """A release file to place on a host before an upgrade. `path` is a verified local copy, or None
@@ -293,7 +297,7 @@ class Runtime(Protocol):
                 component. None means that the component is stopped permanently. A release without
                 files means that the installed binary is started as it is.
             checked_at_uptime: The host's `Hosts.uptime` from before the safety check. The host
-                rejects the command if it arrives more than `timeouts.check_ttl` later, because
+                rejects the command if it arrives more than `CHECK_TTL_SECONDS` later, because
                 other members may have failed since. Using the host's uptime avoids comparing two
                 clocks.
 

@@ -3,7 +3,6 @@
 A step's duration comes from the first available source (`Step.estimate_source`):
 
     itself    the configured length of a soak
-    setting   `policy.durations` in pawl.yaml, by kind of step
     runs      steps of the same kind in earlier runs of this cluster (`experience`)
     pods      for a drain, the time until the node's pods are Ready on other nodes
     table     the `SECONDS` default of the step's kind, measured on a test cluster
@@ -32,7 +31,6 @@ core of the machine that runs pawl."""
 
 def predict_step_seconds(
     action: AnyAction,
-    settings: Mapping[str, float],
     drain_seconds: Mapping[str, float],
     experience: DurationHistory,
     extra_seconds: float = 0.0,
@@ -41,7 +39,6 @@ def predict_step_seconds(
 
     Args:
         action: The step's action.
-        settings: The durations from `policy.durations`, by kind of step.
         drain_seconds: The seconds that each node's pods need to become Ready on other nodes.
         experience: The durations from earlier runs. They are scaled by the node's drain time
             relative to the median node.
@@ -49,8 +46,6 @@ def predict_step_seconds(
     """
     if action.fixed_seconds is not None:
         return action.fixed_seconds, "fixed"
-    if action.kind in settings:
-        return settings[action.kind], "setting"
     estimate = typical = action.SECONDS + extra_seconds
     pods = action.node in drain_seconds
     if pods:

@@ -17,6 +17,8 @@ from pawl.core.preflight import quorum
 from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
 from pawl.core.steps.etcd_links import link_blocker
 
+CATCH_UP_SECONDS = 300.0
+"""Timeout for an etcd member to catch up with the leader."""
 STABLE_QUORUM_SECONDS = 2.0
 MOVE_SECONDS = 5.0
 TRANSFER_LAG = 100
@@ -223,9 +225,7 @@ async def wait_until_caught_up(ctx: Context, host: str) -> None:
         behind = lag(member, state)
         return None if behind < CAUGHT_UP_LAG else f"etcd member {host} is {behind} entries behind."
 
-    state = await ctx.until(
-        is_caught_up, seconds=ctx.timeouts.member_caught_up, parts=ETCD, interruptible=True
-    )
+    state = await ctx.until(is_caught_up, seconds=CATCH_UP_SECONDS, parts=ETCD, interruptible=True)
     require_same_member(ctx, host, state)
     others = [m for m in state.voters if m.healthy and m.host != host]
     if others:

@@ -45,13 +45,12 @@ def test_durations_are_converted_in_lists_mappings_and_optional_settings() -> No
     config = parse(
         cluster="15m",
         load_balancer={"kind": "local", "drain_delay": "3m"},
-        policy={"window": [{"rule": "FREQ=DAILY", "duration": "8h"}], "durations": {"soak": "2m"}},
+        policy={"window": [{"rule": "FREQ=DAILY", "duration": "8h"}]},
     )
     assert config.cluster == "15m"
     assert config.load_balancer is not None
     assert config.load_balancer.drain_delay == 180
     assert config.policy.window[0].duration == 28_800
-    assert config.policy.durations == {"soak": 120}
 
 
 @pytest.mark.parametrize("value", ["15 min", "m", "-5s", "5", "1h30", "5s\n", "9" * 400 + "s"])

@@ -150,7 +150,6 @@ def test_multiple_errors_are_reported_together(
     [
         ("load_balancer", {"host": "lb-2"}, "load_balancer.host: no host is named `lb-2`"),
         ("load_balancer", {"kind": "health", "address": "vip"}, "load_balancer.address: set it to"),
-        ("policy", {"durations": {"upgrade-apiserver": 9.0}}, "did you mean `upgrade-api-server`?"),
         ("layout", {"unit": "kubelet.service"}, "layout.unit: `kubelet.service` is the same"),
         (
             "layout",
@@ -187,19 +186,16 @@ def test_each_error_names_its_setting(
 def test_invalid_pace_settings_are_reported(valid_config: dict[str, Any], tmp_path: Path) -> None:
     valid_config["policy"] = {
         "pace": {
-            "min_starts": 0,
             "max_starts_ratio": 1.5,
             "settle": float("nan"),
             "unschedulable_timeout": float("inf"),
-            "min_start": 4,
+            "setle": 4,
         }
     }
     assert problems(valid_config, tmp_path) == (
-        "policy.pace.min_start: unknown key; did you mean `min_starts`?",
+        "policy.pace.setle: unknown key; did you mean `settle`?",
         "policy.pace.max_starts_ratio: invalid value `1.5`; expected a number ≥ 0 and ≤ 1 "
         "(default: 0.05)",
-        "policy.pace.min_starts: invalid value `0`; expected an integer ≥ 1 and ≤ 100000 "
-        "(default: 2)",
         "policy.pace.settle: invalid value `nan`; expected a duration ≥ 0s and ≤ 1d, such as 90s, "
         "15m or 1h30m (default: 10s)",
         "policy.pace.unschedulable_timeout: invalid value `inf`; expected a duration ≥ 0s and "
@@ -208,8 +204,8 @@ def test_invalid_pace_settings_are_reported(valid_config: dict[str, Any], tmp_pa
 
 
 def test_custom_pace_is_loaded(valid_config: dict[str, Any], tmp_path: Path) -> None:
-    valid_config["policy"] = {"pace": {"settle": 0, "min_starts": 4}}
-    assert load(valid_config, tmp_path).policy.pace == Pace(settle=0.0, min_starts=4)
+    valid_config["policy"] = {"pace": {"settle": 0}}
+    assert load(valid_config, tmp_path).policy.pace == Pace(settle=0.0)
 
 
 def test_unusable_files_are_reported_with_the_other_errors(
@@ -321,27 +317,6 @@ def test_empty_and_missing_config_files_are_reported(tmp_path: Path) -> None:
     assert "the file: is empty" in problems(None, tmp_path)[0]
     with pytest.raises(ConfigError, match="cannot be read"):
         load_config(tmp_path / "absent.yaml")
-
-
-def test_inline_metric_checks_override_those_from_a_file(
-    valid_config: dict[str, Any], tmp_path: Path
-) -> None:
-    (tmp_path / "checks.yaml").write_text(
-        "http-latency: {ratio: 1.4, min_change: 0.01}\n"
-        "queue: {kind: limit, query: sum(queue_length), by: cluster, limit: 9}\n"
-    )
-    valid_config["metrics"] = {
-        "url": "http://127.0.0.1:9090",
-        "checks_file": "checks.yaml",
-        "checks": {"http-latency": {"ratio": 1.5}, "cpu": {"enabled": False}},
-    }
-    checks = load(valid_config, tmp_path).metrics.checks
-    assert checks["http-latency"].ratio == 1.5
-    assert checks["http-latency"].min_change == 0.01
-    assert checks["queue"].limit == 9
-    assert not checks["cpu"].enabled
-    (tmp_path / "checks.yaml").write_text("5: {ratio: 1.4}\n")
-    assert "5: a health check name must be a string" in problems(valid_config, tmp_path)
 
 
 def test_invalid_metrics_settings_are_reported(

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.core.decision.completion import Completion
-from pawl.core.decision.decide import Decision, Done, Halt, Start, Wait, decide
+from pawl.core.decision.decide import MAX_ATTEMPTS, Decision, Done, Halt, Start, Wait, decide
 from pawl.core.model.events import (
     Aborted,
     AnyEvent,
@@ -218,7 +218,7 @@ def test_failures_are_retried_up_to_a_limit_that_resume_resets() -> None:
     assert started(next_decision(once, state, NOW - 3600)) == FIRST, (
         "the clock was set back after the failure"
     )
-    spent = events + [failed(FIRST)] * POLICY.attempts
+    spent = events + [failed(FIRST)] * MAX_ATTEMPTS
     halted = next_decision(spent, state, NOW + 60)
     assert isinstance(halted, Halt)
     assert "the disk is full" in halted.why

@@ -294,18 +294,17 @@ def test_control_plane_pool_drains_are_forecast_too() -> None:
     assert nodes_to_drain(s, replace(IN_PLACE, pool="default")) == NODES
 
 
-def test_drain_time_is_estimated_from_pods_unless_policy_overrides_it() -> None:
+def test_drain_time_is_estimated_from_pods() -> None:
     crowded = facts(nodes=("worker-1",) * 6 + ("worker-2",))
     found = forecast_drains(crowded, in_groups(state(), "worker"), IN_PLACE, eviction_timeout=300.0)
     assert found.drain_seconds["worker-3"] == 0.0
     assert found.drain_seconds["worker-1"] > found.drain_seconds["worker-2"] > 0.0
 
-    def retire_seconds(**durations: float) -> dict[str, float]:
-        policy = replace(config(state()).policy, durations=durations)
+    def retire_seconds() -> dict[str, float]:
         made = plan(
             in_groups(state(), "worker"),
             IN_PLACE,
-            config(state(), policy=policy),
+            config(state()),
             evidence=PlanEvidence(moves=found),
         )
         retired = {s.id.rpartition("/")[2]: s.seconds for s in made.steps if "/replace/" in s.id}
@@ -315,7 +314,6 @@ def test_drain_time_is_estimated_from_pods_unless_policy_overrides_it() -> None:
     assert retire_seconds() == {
         n: s + ReplaceMachine.SECONDS_WITHOUT_DRAIN for n, s in found.drain_seconds.items()
     }
-    assert set(retire_seconds(**{"replace-machine": 7.0}).values()) == {7.0}
 
 
 @pytest.mark.parametrize(

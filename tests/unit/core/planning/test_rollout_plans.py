@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
-from pawl.core.decision.decide import Decision, Halt, Start, Wait, decide
+from pawl.core.decision.decide import MAX_ATTEMPTS, Decision, Halt, Start, Wait, decide
 from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.drain.planning.node_groups import NodeGroup
 from pawl.core.model.facts import edits
@@ -214,7 +214,7 @@ def test_node_is_skipped_while_its_workload_is_at_its_limit() -> None:
     assert run.next_node() == "worker-6"
 
 
-@pytest.mark.parametrize(("failures", "expected"), [(1, Wait), (POLICY.attempts, Halt)])
+@pytest.mark.parametrize(("failures", "expected"), [(1, Wait), (MAX_ATTEMPTS, Halt)])
 def test_no_node_starts_while_another_has_failed(failures: int, expected: type) -> None:
     run = Rollout()
     run.start(5, running=False, failures=failures)

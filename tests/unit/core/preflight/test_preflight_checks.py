@@ -616,11 +616,7 @@ def test_soak_must_be_long_enough_for_metric_checks() -> None:
     state = cluster()
     conf = replace(config(state), metrics=MetricsConfig(url="http://m"))
     assert checks.run(Facts(state=state, target=TARGET, config=conf)) == ()
-    for soak, named in (
-        (SoakConfig(final=224.0), ["policy.soak.final"]),
-        (SoakConfig(final=0.0), []),
-        (SoakConfig(node=0.0, final=1.0), ["policy.soak.final", "policy.soak.node"]),
-    ):
+    for soak, named in ((SoakConfig(node=0.0), ["policy.soak.node"]), (SoakConfig(node=225.0), [])):
         short = replace(conf, policy=replace(conf.policy, soak=soak))
         findings = checks.run(Facts(state=state, target=TARGET, config=short))
         assert sorted(f.subject for f in findings) == named

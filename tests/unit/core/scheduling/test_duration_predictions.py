@@ -94,7 +94,7 @@ def test_control_plane_node_durations_are_not_used_for_workers() -> None:
         StepDone(at=50, run="r", step=BUSY[0].id),
     ]
     seen = history_of_runs([(plan, events)])
-    assert [predict_step_seconds(a, {}, {}, seen)[1] for a in (plane, NODE)] == ["runs", "default"]
+    assert [predict_step_seconds(a, {}, seen)[1] for a in (plane, NODE)] == ["runs", "default"]
 
 
 def test_time_without_a_running_process_is_not_measured() -> None:
@@ -113,16 +113,16 @@ def test_node_with_more_pods_is_predicted_to_take_longer() -> None:
     pods = {"w-1": 60.0, "w-2": 20.0, "w-3": 20.0}
     seen = {NODE.kind: (100.0,) * MAX_SAMPLES}
     large, small = (
-        predict_step_seconds(replace(NODE, node=node), {}, pods, seen) for node in ("w-1", "w-2")
+        predict_step_seconds(replace(NODE, node=node), pods, seen) for node in ("w-1", "w-2")
     )
     assert large[1] == small[1] == "runs"
     assert large[0] > 1.5 * small[0]
-    assert predict_step_seconds(NODE, {}, pods, {}) == (60.0 + NODE.SECONDS_WITHOUT_DRAIN, "pods")
+    assert predict_step_seconds(NODE, pods, {}) == (60.0 + NODE.SECONDS_WITHOUT_DRAIN, "pods")
 
 
 def test_every_step_kind_is_predicted_without_history() -> None:
     assert {k.SECONDS for k in KINDS.values() if k is not Soak} >= {NODE.SECONDS}
-    assert predict_step_seconds(NODE, {}, {}, {}) == (NODE.SECONDS, "default")
+    assert predict_step_seconds(NODE, {}, {}) == (NODE.SECONDS, "default")
 
 
 # -- this run --------------------------------------------------------------------------------------

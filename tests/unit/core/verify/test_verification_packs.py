@@ -330,7 +330,7 @@ def test_experiments_are_rejected_outside_a_lab() -> None:
     runner = PackRunner(pack=Pack(pack="p", checks=(check,)), commands=never)
     (outcome,) = asyncio.run(runner.make("after"))
     assert outcome.verdict == "error"
-    assert "need a chaos.provider that can inject faults" in outcome.why
+    assert "need a chaos_provider that can inject faults" in outcome.why
 
 
 def test_checks_of_the_during_phase_are_repeated() -> None:

@@ -12,7 +12,6 @@ from pawl.core.adapters.config.renamed import check_name
 from pawl.core.adapters.yaml_file import invalid_values_as_errors, read
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.config import Config
-from pawl.core.model.settings.metrics import MetricCheckConfig
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.checks import effective_checks
 
@@ -48,57 +47,11 @@ def parse_config(data: Any, path: Path, *, offline: bool = False) -> Config:
         config = structure.convert(data, Config)
     except msgspec.ValidationError as error:
         raise ConfigError(str(path), [str(error)]) from error
-    return _with_metric_checks(_with_absolute_paths(config, base), path)
-
-
-def _with_metric_checks(config: Config, path: Path) -> Config:
-    """Merge the metric health checks from the file `metrics.checks_file` into the configuration.
-    Values in pawl.yaml take precedence."""
-    metrics = config.metrics
-    if metrics is None:
-        return config
-    if metrics.checks_file:
-        from_file = _read_checks(Path(metrics.checks_file))
-        merged = {
-            name: _merge_check(from_file.get(name), metrics.checks.get(name))
-            for name in {**from_file, **metrics.checks}
-        }
-        metrics = msgspec.structs.replace(metrics, checks=merged)
     try:
-        effective_checks(CATALOG, metrics.checks)
+        effective_checks(CATALOG, config.metrics.checks if config.metrics else {})
     except ValueError as error:
         raise ConfigError(str(path), str(error).splitlines()) from error
-    return msgspec.structs.replace(config, metrics=metrics)
-
-
-def _read_checks(path: Path) -> dict[str, MetricCheckConfig]:
-    data = read(path) or {}
-    if not isinstance(data, dict):
-        raise ConfigError(str(path), ["must map names to metric checks, like `metrics.checks`"])
-    problems = [
-        f"{name}: a health check name must be a string"
-        for name in data
-        if not isinstance(name, str)
-    ]
-    problems += [
-        p for check in data.values() for p in structure.problems_of(check, MetricCheckConfig)
-    ]
-    if problems:
-        raise ConfigError(str(path), problems)
-    return msgspec.convert(data, dict[str, MetricCheckConfig])
-
-
-def _merge_check(
-    base: MetricCheckConfig | None, override: MetricCheckConfig | None
-) -> MetricCheckConfig:
-    if base is None or override is None:
-        return override or base or MetricCheckConfig()
-    overrides = {
-        f.name: value
-        for f in msgspec.structs.fields(override)
-        if (value := getattr(override, f.name)) is not None and (f.name != "enabled" or not value)
-    }
-    return msgspec.structs.replace(base, **overrides)
+    return _with_absolute_paths(config, base)
 
 
 def _with_absolute_paths(config: Config, base: Path) -> Config:

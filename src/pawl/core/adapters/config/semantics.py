@@ -19,7 +19,6 @@ from urllib.parse import urlsplit
 import msgspec
 
 from pawl.core.adapters.config.structure import convert, local_paths, spelling_hint
-from pawl.core.model.actions import KINDS
 from pawl.core.model.endpoints import is_host, is_ip
 from pawl.core.model.facts.add_ons import CLOUD_CONTROLLER_UNIT, name_of
 from pawl.core.model.settings.add_ons import VERSION, AddOnConfig
@@ -67,7 +66,6 @@ def problems_of(data: Mapping[str, Any], base: Path) -> list[str]:
         *_package_source_problems(section(data, "artifacts")),
         *_group_problems(as_list(data.get("groups"))),
         *_terraform_problems("gitops", section(data, "gitops")),
-        *_duration_problems(section(section(data, "policy"), "durations")),
         *_schedule_problems(section(data, "policy")),
         *_notifier_problems(as_list(data.get("notifiers"))),
         *_web_ui_problems(section(data, "web_ui")),
@@ -378,10 +376,6 @@ def _hook_problems(hooks: list[Any]) -> Iterator[str]:
             yield f"hooks[{index}].name: `{name}` is used twice; give each hook its own name"
 
 
-def _duration_problems(durations: Mapping[str, Any]) -> Iterator[str]:
-    for kind in durations:
-        if kind not in KINDS:
-            yield f"policy.durations.{kind}: unknown step kind; {spelling_hint(kind, KINDS)}"
 
 
 def _schedule_problems(data: Mapping[str, Any]) -> Iterator[str]:

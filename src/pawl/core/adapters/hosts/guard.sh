@@ -450,7 +450,7 @@ if [ -n "$window" ]; then
 	read -r up _ </proc/uptime
 	up=${up%.*}${up#*.}
 	{ [ "$up" -ge "${window%-*}" ] && [ "$up" -le "${window#*-}" ]; } ||
-		fail 76 "the safety check expired: it was $((up - ${window%-*}))0 ms old when the command arrived, which exceeds policy.timeouts.check_ttl"
+		fail 76 "the safety check expired: it was $((up - ${window%-*}))0 ms old when the command arrived"
 fi
 [ "$verb" = expire ] || [ ! -e "$armed" ] || touch -c -- "$armed" || true
 # The caller may still assume that the components are stopped. One rejection makes it repeat its step and safety checks.

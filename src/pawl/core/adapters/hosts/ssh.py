@@ -38,7 +38,7 @@ from pawl.core.model.json_input import decode_json
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.text import single_line
-from pawl.core.ports.hosts import OutOfServiceRecord, PlanStatus
+from pawl.core.ports.hosts import CHECK_TTL_SECONDS, OutOfServiceRecord, PlanStatus
 
 GUARD = resources.files("pawl.core.adapters.hosts").joinpath("guard.sh").read_text()
 COMPONENT_LOG = resources.files("pawl.core.adapters.hosts").joinpath("component_log.sh").read_text()
@@ -82,7 +82,7 @@ POSTPONE_TIMEOUT_SECONDS = 30.0
 """The longest time for which an unresponsive host delays the next renewal on the other hosts."""
 MAX_TTL_FACTOR = 4.0
 """The maximum factor by which pawl extends the time for which a safety check stays valid
-(`timeouts.check_ttl`) on a host with high latency."""
+(`CHECK_TTL_SECONDS`) on a host with high latency."""
 
 
 class SocketUnavailable(Unreachable):
@@ -119,7 +119,7 @@ class SshHosts:
         """The hosts on which this process has verified that pawl's fencing script (guard.sh) is
         installed."""
         self._extended_ttl: dict[str, float] = {}
-        """The extended time in seconds for which a safety check stays valid (`check_ttl`), for each
+        """The extended time in seconds for which a safety check stays valid, for each
         host on which a command arrived after its check had expired."""
         self._armed: set[str] = set()
         """The hosts on which a watchdog may be running."""
@@ -152,7 +152,7 @@ class SshHosts:
         deadline = timeout or self.call_seconds
         if host not in self._installed:
             await self._install(host)
-        ttl = self._extended_ttl.get(host, self._timeouts.check_ttl)
+        ttl = self._extended_ttl.get(host, CHECK_TTL_SECONDS)
         window = None if since is None else (since, since + ttl)
         argv = self._argv(epoch, deadline, verb, *args, window=window)
         try:
@@ -168,7 +168,7 @@ class SshHosts:
                 "%s cannot start the watchdog, so its components stay stopped if pawl dies.", host
             )
         if result.code == EXIT_LATE:
-            self._extended_ttl[host] = min(2 * ttl, MAX_TTL_FACTOR * self._timeouts.check_ttl)
+            self._extended_ttl[host] = min(2 * ttl, MAX_TTL_FACTOR * CHECK_TTL_SECONDS)
         return self._output_or_raise(host, verb, result)
 
     def _argv(

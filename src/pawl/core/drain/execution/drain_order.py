@@ -27,6 +27,7 @@ from pawl.core.model.errors import PawlError
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.kube.owners import BUILT_IN
 from pawl.core.model.plan import Plan
+from pawl.core.model.settings.pace import MAX_PULLS
 from pawl.core.ports.kube import Pod
 
 LAST_TIER = 1 << 30
@@ -222,7 +223,7 @@ def _workload_drains(
             dependencies=tuple(p for p in w.dependencies if p not in broken),
             needs=(
                 *((f"clients of {p}", pace.clients(move_plan.clients[p])) for p in w.dependencies),
-                *((f"image pulls from {r}", pace.max_pulls) for r in w.registries),
+                *((f"image pulls from {r}", MAX_PULLS) for r in w.registries),
             ),
             resolutions=w.resolutions,
             pinned=w.pinned,

@@ -19,6 +19,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import counted
+from pawl.core.model.settings.pace import MIN_STARTS
 from pawl.core.ports.kube import Kube
 from pawl.core.ports.shared_call import SharedCall
 
@@ -58,7 +59,7 @@ class DrainState:
             pause=pause,
             recovery_seconds=recovery_seconds,
         )
-        self.throttle = Throttle(self.pace.min_starts)
+        self.throttle = Throttle(MIN_STARTS)
         self.planning: SharedCall[tuple[Workloads, DrainPlanner | None]] = SharedCall()
         """Reads and analyzes the workloads, which takes seconds in a large cluster."""
         self.in_use: Counter[str] = Counter()

@@ -91,16 +91,6 @@ class SimulatorConfig(Section, frozen=True, kw_only=True):
     """Simulated seconds per real second during a run."""
 
 
-class ChaosConfig(Section, frozen=True, kw_only=True):
-    """Your class that injects the faults of chaos experiments in verification packs."""
-
-    provider: str
-    """The class, as `module:Class`. Its constructor receives the configuration, and its
-    `inject_fault(check)` method returns an async context manager."""
-    options: dict[str, str] = field(default_factory=dict)
-    """Settings for the class. pawl does not interpret them."""
-
-
 class Config(Section, frozen=True, kw_only=True):
     """The top level of pawl.yaml."""
 
@@ -133,7 +123,9 @@ class Config(Section, frozen=True, kw_only=True):
     web_ui: WebUiConfig = field(default_factory=WebUiConfig)
     metrics: MetricsConfig | None = None
     gitops: GitopsConfig = field(default_factory=GitopsConfig)
-    chaos: ChaosConfig | None = None
+    chaos_provider: str = ""
+    """Your class that injects the faults of chaos experiments, as `module:Class`. Its constructor
+    receives the configuration, and `inject_fault(check)` returns an async context manager."""
     simulator: SimulatorConfig | None = None
     state: str = ".pawl/{cluster}"
     """Directory for the journal and evidence files (mode 0700). `{cluster}` expands to the cluster

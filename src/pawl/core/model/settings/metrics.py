@@ -35,7 +35,8 @@ class MetricCheckConfig(Section, frozen=True, kw_only=True):
     query: str | None = None
     """PromQL query. `$window` expands to the range for rate functions."""
     by: By | None = None
-    """Whether the query returns a series per pod, per node or for the whole cluster."""
+    """Whether the query returns a series per pod, per node or for the whole cluster. Series per
+    pod need the labels `namespace` and `pod`, and series per node need the label `node`."""
     direction: Direction | None = None
     """Direction of change that counts as a regression."""
     ratio: Annotated[float, Meta(gt=0)] | None = None
@@ -93,8 +94,6 @@ class MetricsConfig(Section, frozen=True, kw_only=True):
     warm_up: Annotated[Duration, Meta(ge=0)] = 120.0
     """Time after a pod starts during which its metrics are ignored. Checks of the kind `trend`
     ignore new pods for 2.5 times this duration."""
-    node_label: str = "node"
-    """Label that holds the node name in per-node series."""
     placement: str = (
         "kube_pod_info unless on (namespace, pod) "
         '(kube_pod_status_phase{phase=~"Succeeded|Failed"} == 1)'
@@ -104,9 +103,6 @@ class MetricsConfig(Section, frozen=True, kw_only=True):
     checks: dict[str, MetricCheckConfig] = field(default_factory=dict)
     """Custom metric checks and overrides of built-in ones, by name. See
     docs/how-to/metric-checks.md."""
-    checks_file: AccessFile = ""
-    """File with metric checks in the same format as `checks`. Entries in pawl.yaml take
-    precedence."""
     rules: tuple[LocalFile, ...] = ()
     """Files with Prometheus alerting rules to evaluate as metric checks. A rule's `for` duration
     applies only to alerts about workloads, and is limited to `warm_up`."""

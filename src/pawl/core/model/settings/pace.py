@@ -14,8 +14,13 @@ from msgspec import Meta
 
 from pawl.core.model.settings.section import Duration
 
+MIN_STARTS = 2
+"""Number of concurrent pod starts that is always allowed, regardless of `max_starts_ratio`."""
+MAX_RECONNECT_RATIO = 0.25
+"""Fraction of a backing service's client pods that may reconnect at the same time."""
+MAX_PULLS = 10
+"""Maximum concurrent image pulls from one registry."""
 Ratio = Annotated[float, Meta(ge=0, le=1)]
-AtLeastOne = Annotated[int, Meta(ge=1, le=100_000)]
 Time = Annotated[Duration, Meta(ge=0, le=86_400)]
 
 
@@ -28,13 +33,6 @@ class Pace(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
 
     max_starts_ratio: Ratio = 0.05
     """Maximum concurrent pod starts, as a fraction of all pods that the plan relocates."""
-    min_starts: AtLeastOne = 2
-    """Number of concurrent pod starts that is always allowed, regardless of `max_starts_ratio`."""
-    max_reconnect_ratio: Ratio = 0.25
-    """Fraction of a backing service's client pods that may reconnect at the same time. At least one
-    pod may always reconnect."""
-    max_pulls: AtLeastOne = 10
-    """Maximum concurrent image pulls from one registry."""
     settle: Time = 10.0
     """Time that a workload must stay Ready before pawl relocates the workloads that depend on
     it."""
@@ -44,9 +42,9 @@ class Pace(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
 
     def starts(self, pods: int) -> int:
         """Return the maximum concurrent pod starts for a plan that relocates `pods` pods."""
-        return max(self.min_starts, math.floor(self.max_starts_ratio * pods))
+        return max(MIN_STARTS, math.floor(self.max_starts_ratio * pods))
 
     def clients(self, pods: int) -> int:
         """Return how many client pods of a backing service, such as a database, may reconnect at
         the same time. `pods` is the total number of client pods."""
-        return max(1, math.floor(self.max_reconnect_ratio * pods))
+        return max(1, math.floor(MAX_RECONNECT_RATIO * pods))

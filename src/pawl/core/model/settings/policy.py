@@ -40,14 +40,9 @@ class SoakConfig(Section, frozen=True, kw_only=True):
     control_plane: Seconds = 900.0
     """Soak time while the control plane runs the new binaries and emulates the old version."""
     node: Seconds = 300.0
-    """Soak time after the canary node of a pool. Metric checks include a pod only once it has run
-    for `metrics.warm_up`."""
-    add_on: Seconds = 300.0
-    """Soak time after each add-on in `add_ons` is upgraded."""
-    final: Seconds = 300.0
-    """Soak time after the last nodes are upgraded, if metric checks are enabled.
-    Without this soak, the metrics of the last nodes are never checked. Set the value to 0 to
-    complete the run immediately."""
+    """Soak time after the canary node of a pool, after each add-on and, if metric checks are
+    enabled, after the last nodes. Metric checks include a pod only once it has run for
+    `metrics.warm_up`."""
 
 
 class TimeoutConfig(Section, frozen=True, kw_only=True):
@@ -59,19 +54,12 @@ class TimeoutConfig(Section, frozen=True, kw_only=True):
     connection or respond to keepalives for this long is unreachable."""
     ssh: Seconds = 60.0
     """Timeout for an SSH login or a short command on a host that is reachable but slow."""
-    check_ttl: Seconds = 1.0
-    """Maximum time between checking the health of the other replicas and stopping an etcd member or
-    API server. The host rejects a stop command that arrives later, and pawl repeats the check.
-    After each rejection, pawl doubles the time limit for that host, up to four times the configured
-    value."""
     stop: Seconds = 120.0
     """Timeout for a component to stop. An API server without
     --shutdown-watch-termination-grace-period waits 60 s for open watches."""
     member_healthy: Seconds = 180.0
     """Timeout for an upgraded etcd member to serve requests. pawl waits half as long for
     etcd's cluster version or storage version to change."""
-    member_caught_up: Seconds = 300.0
-    """Timeout for an etcd member to catch up with the leader."""
     apiserver_ready: Seconds = 180.0
     """Timeout for an API server's /readyz to succeed at its own address."""
     node_ready: Seconds = 300.0
@@ -83,9 +71,6 @@ class TimeoutConfig(Section, frozen=True, kw_only=True):
     eviction: Seconds = 900.0
     """A drain times out if no pod leaves the node for this long. The timeout does not apply while
     pawl waits only for Jobs to complete."""
-    volume_detach: Seconds = 300.0
-    """Timeout for all volumes to detach from a node before its machine is deleted. After the
-    timeout, pawl keeps the machine so that you can inspect the VolumeAttachments."""
     machine_ready: Seconds = 600.0
     """Timeout for a new machine of a group to become healthy, and for an old one to terminate."""
     reboot: Seconds = 900.0
@@ -122,12 +107,8 @@ class LimitConfig(Section, frozen=True, kw_only=True):
     certificate_renewal_days: Annotated[float, Meta(ge=0)] = 180.0
     """In a kubeadm cluster, certificates that expire within this many days are renewed just before
     the control plane restarts for its upgrade. 0 disables renewal."""
-    clock_offset: Seconds = 1.0
-    """Maximum clock skew of a host."""
     disk_free_bytes: Annotated[int, Meta(ge=0)] = 2_000_000_000
     """Minimum free disk space on every host, in bytes."""
-    etcd_quota_ratio: Annotated[float, Meta(gt=0, le=1)] = 0.8
-    """Maximum size of an etcd database, as a fraction of its quota."""
     min_api_servers: Annotated[int, Meta(ge=1)] = 2
     """Minimum number of API servers that must remain in the load balancer while one is being
     upgraded. A cluster with a single API server is upgraded with announced downtime instead."""
@@ -200,11 +181,6 @@ class PolicyConfig(Section, frozen=True, kw_only=True):
     packs: tuple[LocalFile, ...] = ()
     """Verification packs to execute before, during and after each run. See
     docs/how-to/metric-checks.md."""
-    durations: dict[str, Seconds] = field(default_factory=dict)
-    """Estimated duration by step kind (such as "upgrade-api-server"). Overrides the
-    estimates that pawl has learned from earlier runs."""
-    attempts: Annotated[int, Meta(ge=1)] = 3
-    """Maximum number of attempts for a failing step before the run halts."""
     retry_delay: Seconds = 5.0
     """Time to wait before retrying a failed step."""
     recovery_timeout: Seconds = 600.0

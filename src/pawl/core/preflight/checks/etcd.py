@@ -18,6 +18,9 @@ from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
 from pawl.core.release_data.etcd_rules import RemovedEtcdFlag
 
+MAX_QUOTA_RATIO = 0.8
+"""The maximum size of an etcd database, as a fraction of its quota."""
+
 
 def _version(member: EtcdMember) -> Version | None:
     return Version.parse(member.version) if member.version else None
@@ -142,7 +145,7 @@ def caught_up(facts: Facts) -> Iterator[Finding]:
 
 @check(E007="an etcd database is near its quota")
 def quota(facts: Facts) -> Iterator[Finding]:
-    ratio = facts.config.policy.limits.etcd_quota_ratio
+    ratio = MAX_QUOTA_RATIO
     for m in facts.state.members:
         settings = facts.state.installed(m.host, "etcd").etcd_settings
         is_assumed = not facts.has_ssh(m.host) and not settings.given

@@ -243,10 +243,7 @@ def unsupported_nodes(facts: Facts) -> Iterator[Finding]:
 @check(N008="a soak is too short to measure the pods on upgraded nodes")
 def soak_lengths(facts: Facts) -> Iterator[Finding]:
     """Report soak times that are too short for the metric checks to measure the pods on upgraded
-    nodes.
-
-    A final soak of 0 seconds is accepted, because that value disables the soak on purpose.
-    """
+    nodes."""
     metrics, policy = facts.config.metrics, facts.config.policy
     if (
         metrics is None
@@ -255,18 +252,13 @@ def soak_lengths(facts: Facts) -> Iterator[Finding]:
     ):
         return
     needs = first_sample_deadline(metrics)
-    soaks = {
-        "node": ("the canary", policy.soak.node),
-        "final": ("the last nodes", policy.soak.final),
-    }
-    for name, (where, seconds) in soaks.items():
-        if seconds < needs and (seconds or name == "node"):
-            yield finding(
-                "N008",
-                f"policy.soak.{name}",
-                f"is {seconds:g} s, but pods on {where} are first measured {needs:g} s after they "
-                f"start (warm-up {metrics.warm_up:g} s, rate window {metrics.rate_window:g} s, "
-                f"poll interval {metrics.step:g} s).",
-                f"Set policy.soak.{name} to {needs:g} or more, or lower metrics.warm_up.",
-                warn=True,
-            )
+    if policy.soak.node < needs:
+        yield finding(
+            "N008",
+            "policy.soak.node",
+            f"is {policy.soak.node:g} s, but pods on the canary are first measured {needs:g} s "
+            f"after they start (warm-up {metrics.warm_up:g} s, rate window "
+            f"{metrics.rate_window:g} s, poll interval {metrics.step:g} s).",
+            f"Set policy.soak.node to {needs:g} or more, or lower metrics.warm_up.",
+            warn=True,
+        )

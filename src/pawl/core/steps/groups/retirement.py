@@ -22,6 +22,9 @@ from pawl.core.steps.groups.control import GroupControl, observe_cluster
 from pawl.core.steps.groups.successor import POLL_SECONDS, unhealthy_reason
 from pawl.core.steps.node_checks import DRAINED, require_drained, require_no_local_data
 
+VOLUME_DETACH_SECONDS = 300.0
+"""Timeout for all volumes to detach from a node before its machine is deleted."""
+
 
 async def is_active(control: GroupControl) -> bool:
     """Return whether the machine to delete exists and its deletion has not begun."""
@@ -185,7 +188,7 @@ async def _wait_for_detach(ctx: Context, name: str) -> None:
         return item is None or (isinstance(item, WatchedVolume) and item.node == name)
 
     await ctx.drains.begin()
-    timeout = ctx.timeouts.volume_detach
+    timeout = VOLUME_DETACH_SECONDS
     deadline = ctx.now() + timeout
     with ctx.drains.cache.subscribe(is_relevant) as subscription:
         while True:

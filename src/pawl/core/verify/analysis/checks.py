@@ -49,7 +49,7 @@ class MetricCheck(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         query: PromQL, evaluated as a range query.
         by: How results are grouped. "pod" requires the labels namespace and pod, and averages a
-            workload's pods on each node. "node" requires the label set in `metrics.node_label`.
+            workload's pods on each node. "node" requires the label node.
             "cluster" accepts any labels and evaluates each series separately.
         ratio: The highest allowed treatment/control ratio. For a trend, the allowed growth per
             hour.

@@ -109,7 +109,6 @@ def group_series(
     series: Sequence[Series],
     split: NodeSplit,
     *,
-    node_label: str = "node",
     warm_up: float = WARM_UP,
 ) -> dict[str, tuple[tuple[Line, ...], tuple[Line, ...]]]:
     """Group query results by workload or node into (series on new nodes, series on old nodes).
@@ -127,7 +126,7 @@ def group_series(
     gathered: dict[tuple[str, str, bool], list[Series]] = {}
     if gate.by == "node":
         for s in series:
-            if (node := s.labels.get(node_label, "")) in split.nodes:
+            if (node := s.labels.get("node", "")) in split.nodes:
                 for new, part in split.parts(node, s):
                     gathered.setdefault(("nodes", node, new), []).append(part)
     else:

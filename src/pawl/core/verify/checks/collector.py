@@ -289,7 +289,7 @@ class MetricsCollector:
         warm_up = config.warm_up
         if gate.kind == "limit" and WINDOW in gate.query:
             warm_up += config.rate_window  # two samples can fail a limit, and rates look back
-        return group_series(gate, series, split, node_label=config.node_label, warm_up=warm_up)
+        return group_series(gate, series, split, warm_up=warm_up)
 
     def _is_overdue(
         self,
@@ -357,7 +357,7 @@ class MetricsCollector:
             pods = pod_placements(seen, {}, range_start=start, running_after=end)
         nodes = frozenset(p.node for p in pods)
         if gate.by == "node":
-            nodes = frozenset(s.labels.get(self._config.node_label, "") for s in series)
+            nodes = frozenset(s.labels.get("node", "") for s in series)
         split = NodeSplit(new=nodes, old=frozenset(), placements=pods)
         groups = {g: new for g, (new, _) in self._group_series(gate, series, split).items()}
         self._weeks[gate.name, start] = groups

@@ -72,7 +72,7 @@ class PackRunner(msgspec.Struct, frozen=True, kw_only=True):
                 check=check.name,
                 phase=phase,
                 verdict="error",
-                why=f"{check.name}: could not run: chaos experiments need a chaos.provider "
+                why=f"{check.name}: could not run: chaos experiments need a chaos_provider "
                 "that can inject faults, such as the provider of a test cluster. "
                 "To use Chaos Mesh, set `chaos_mesh` instead of `chaos`.",
             )

@@ -159,7 +159,7 @@ async def test_command_is_rejected_after_the_safety_check_expires(
     for since in (now - 5.0, now + 5000.0):  # The second value simulates a reboot since the check.
         with pytest.raises(Temporary, match="the safety check expired"):
             await runtime.stop("h1", "etcd", 1, 20, checked_at_uptime=since)
-    hosts._timeouts = TimeoutConfig(check_ttl=600.0)
+    hosts._extended_ttl["h1"] = 600.0
     with pytest.raises(StepFailed, match="masked"):
         await runtime.stop("h1", "etcd", 1, 20, checked_at_uptime=now)
 
