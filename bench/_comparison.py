@@ -210,8 +210,12 @@ def table(results: dict[str, list[Metrics]]) -> str:
     """Return a Markdown table of each method's runs, and the ratio of the median durations."""
     rows = [["Median (each run)", *results], ["---"] * (len(results) + 1)]
     for name in dict.fromkeys(name for runs in results.values() for name in runs[0]):
-        columns = ([round(run.get(name, 0), 1) for run in runs] for runs in results.values())
-        cells = (f"{statistics.median(c):g} ({', '.join(map(str, c))})" for c in columns)
+        columns = (
+            [round(run[name], 1) for run in runs if name in run] for runs in results.values()
+        )
+        cells = (
+            f"{statistics.median(c):g} ({', '.join(map(str, c))})" if c else "-" for c in columns
+        )
         rows.append([name, *cells])
     lines = [f"| {' | '.join(row)} |" for row in rows]
     if results.keys() == set(METHODS):

@@ -95,9 +95,9 @@ def compare_processes(label: str, directory: Path) -> None:
         cpu = []
         for _ in range(6):  # the first run warms the page cache
             before = resource.getrusage(resource.RUSAGE_CHILDREN)
-            subprocess.run(
-                [*argv, str(directory)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
-            )
+            result = subprocess.run([*argv, str(directory)], capture_output=True)
+            if result.returncode and not result.stdout:  # Findings also set an exit code.
+                raise RuntimeError(f"{name} failed: {result.stderr.decode(errors='replace')}")
             after = resource.getrusage(resource.RUSAGE_CHILDREN)
             used = after.ru_utime - before.ru_utime + after.ru_stime - before.ru_stime
             cpu.append(used)

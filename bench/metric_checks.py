@@ -6,8 +6,8 @@ few percent, autocorrelated samples (15 s scrapes of 1 min rates), outliers, mis
 warm-up and garbage collection. As in a real run, the metrics are evaluated every 30 s for 30
 minutes after the pods start, and a failure counts when it occurs twice in a row.
 
-The baselines are a Mann-Whitney test on the raw samples, with the same 2% significance level and
-effect size bounds, and standard alerts (`for: 15m`), which cannot fire within the window.
+The baseline is a Mann-Whitney test on the raw samples, with the same 2% significance level and
+effect size bounds. It evaluates every check, and any failed check counts as a detection.
 
     python bench/metric_checks.py [--runs 20] [--nodes 8] [--workloads 6] [--seed 1]
 """
@@ -239,8 +239,6 @@ def naive_analysis(comparisons: Sequence[MetricComparison]) -> list[MetricResult
     """Run a naive canary analysis that pools all nodes and tests each metric separately."""
     failures = []
     for comparison in comparisons:
-        if comparison.check.kind != "compare":
-            continue
         new = [v for t in comparison.treatment for v in t.values]
         old = [v for c in comparison.control for v in c.values]
         if len(new) < 8 or len(old) < 8:
@@ -302,9 +300,9 @@ def main() -> None:
     )
     print(
         "| fault on upgraded nodes | detected | by the expected check | time to detect (median) "
-        "| Mann-Whitney baseline | standard alerts |"
+        "| Mann-Whitney baseline |"
     )
-    print("| --- | --- | --- | --- | --- | --- |")
+    print("| --- | --- | --- | --- | --- |")
     for fault in [f for f in FAULTS if args.only in f.name]:
         hits, expected_hits, detection_times, baseline_hits = 0, 0, [], 0
         for run in range(args.runs):
@@ -317,9 +315,7 @@ def main() -> None:
             hits += at is not None
             expected_hits += any(r.check == fault.check for r in failed_checks)
             detection_times += [at] if at is not None else []
-            baseline_hits += any(
-                r.check == fault.check for r in run_soak(faulty(), naive_analysis)[1]
-            )
+            baseline_hits += run_soak(faulty(), naive_analysis)[0] is not None
         detection_time = (
             f"{sorted(detection_times)[len(detection_times) // 2] / 60:.1f} min"
             if detection_times
@@ -327,7 +323,7 @@ def main() -> None:
         )
         print(
             f"| {fault.name} | {hits}/{args.runs} | {expected_hits}/{args.runs} | {detection_time} "
-            f"| {baseline_hits}/{args.runs} | 0 |"
+            f"| {baseline_hits}/{args.runs} |"
         )
     alarms = baseline_hits = polls = comparisons = 0
     false_positives: list[str] = []
@@ -348,9 +344,7 @@ def main() -> None:
         alarms += at is not None
         false_positives += [r.why for r in failed]
         baseline_hits += run_soak(fault_free(), naive_analysis)[0] is not None
-    print(
-        f"| none (false positives) | {alarms}/{args.runs} |  |  | {baseline_hits}/{args.runs} | 0 |"
-    )
+    print(f"| none (false positives) | {alarms}/{args.runs} |  |  | {baseline_hits}/{args.runs} |")
     print(
         f"\nwithout faults: {polls} evaluations of {comparisons} comparisons, "
         f"{spent / max(polls, 1) * 1000:.0f} ms per evaluation; "

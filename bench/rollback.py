@@ -138,6 +138,10 @@ def user_impact(*reports: Report) -> tuple[int, int, int]:
         m = report.measured
         if m is None or m.etcd is None or m.etcd.lost is None:
             raise RuntimeError(f"the measurements are incomplete: {report.verdict.summary}")
+        if missing := {"api new", "api reused", "service web"} - {
+            p.name for p in m.probes if p.requests
+        }:
+            raise RuntimeError(f"these probes sent no requests: {sorted(missing)}")
         lost += m.etcd.lost
         failed.update({probe.name: probe.failed for probe in m.probes})
     return lost, failed["api new"] + failed["api reused"], failed["service web"]

@@ -334,8 +334,8 @@ def predictions(runs: list[dict[str, Any]]) -> list[str]:
 
 
 def _prediction_row(name: str, predicted: float, actual: float) -> str:
-    error = 100 * (actual - predicted) / predicted if predicted else 0.0
-    return f"| {name} | {predicted:.0f} | {actual:.0f} | {error:+.0f} % |"
+    error = f"{100 * (actual - predicted) / predicted:+.0f} %" if predicted else "-"
+    return f"| {name} | {predicted:.0f} | {actual:.0f} | {error} |"
 
 
 def overhead(runs: list[dict[str, Any]]) -> list[str]:
@@ -354,15 +354,13 @@ def overhead(runs: list[dict[str, Any]]) -> list[str]:
     baseline_total = 0.0
     for kind, duration in kinds.items():
         count = len(duration) / len(runs)
-        # If the tight loop was slower than pawl, use pawl's time as the baseline.
-        baseline_seconds = min(baseline.get(kind, 0.0), statistics.median(duration))
-        baseline_total += baseline_seconds * count
-        lines.append(
-            f"| {kind} | {count:g} | {baseline_seconds:.1f} | {statistics.median(duration):.1f} |"
-        )
+        baseline_total += baseline.get(kind, 0.0) * count
+        cell = f"{baseline[kind]:.1f}" if kind in baseline else "not measured"
+        lines.append(f"| {kind} | {count:g} | {cell} | {statistics.median(duration):.1f} |")
     busy = statistics.median(_active_seconds(r) for r in runs)
     lines.append(f"| total, excluding soaks | | {baseline_total:.0f} | {busy:.0f} |")
     lines += ["", f"pawl's overhead: {100 * (busy / baseline_total - 1):+.0f} %"]
+    lines.append("Steps without a measured baseline count entirely as overhead.")
     return lines
 
 

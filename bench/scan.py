@@ -113,7 +113,8 @@ def measure_grep(path: str) -> dict[str, float]:
     argv = ["grep", "-aF", "-c", "-m", str(MAX_RECORDS), "-e", DEPRECATED.decode(), "--", path]
     started = time.perf_counter()
     result = subprocess.run(argv, env={"LC_ALL": "C"}, capture_output=True, check=True, text=True)
-    return {"seconds": time.perf_counter() - started, "cpu": 0, "found": int(result.stdout)}
+    seconds, usage = time.perf_counter() - started, resource.getrusage(resource.RUSAGE_CHILDREN)
+    return {"seconds": seconds, "cpu": usage.ru_utime + usage.ru_stime, "found": int(result.stdout)}
 
 
 def live_object(number: int) -> dict[str, object]:
