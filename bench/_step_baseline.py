@@ -28,8 +28,6 @@ from pawl.core.model.settings.machines import HostConfig
 
 Command = Callable[[HostConfig, str], list[str]]
 POLL_SECONDS = 0.02
-VERSION_MONITOR_SECONDS = 4.0
-"""The etcd leader checks its members' versions every 4 s, and this cannot be triggered earlier."""
 BACKING_SERVICES = "app=redis"
 """Label selector for the pods that other pods depend on."""
 WORKLOAD_TEMPLATE = (
@@ -118,7 +116,7 @@ class StepBaseline:
 
     def measure(self) -> dict[str, float]:
         self.staging_seconds: list[float] = []
-        seconds = {"converge-etcd": VERSION_MONITOR_SECONDS}
+        seconds: dict[str, float] = {}
         self.stage(self.etcd[0], "etcd")
         for component in ("kube-apiserver", "kube-controller-manager", "kube-scheduler"):
             self.stage(self.control[0], component)
@@ -205,5 +203,5 @@ class StepBaseline:
 
 
 def measure(config: Config, kubernetes: str, command: Command, lab: str) -> dict[str, float]:
-    """Return the baseline seconds by step type, omitting steps that only read or decide."""
+    """Return the baseline seconds by step type, omitting steps that only read, wait or decide."""
     return StepBaseline(config, kubernetes, command, lab).measure()
