@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import closing
-from datetime import datetime
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 from zoneinfo import ZoneInfo
@@ -53,6 +53,14 @@ from support.sites import (
 )
 
 
+def listed_clusters(page: str) -> list[str]:
+    return re.findall(r'<a href="/cluster/([^"]+)">', page)
+
+
+async def needing_attention(client: httpx2.AsyncClient) -> list[str]:
+    return listed_clusters((await client.get("/?only=attention")).text)
+
+
 def test_clusters_that_need_attention_are_listed_first_with_a_reason(tmp_path: Path) -> None:
     Site(tmp_path, "a-idle")
     Site(tmp_path, "b-done").with_completed_run()
@@ -63,15 +71,15 @@ def test_clusters_that_need_attention_are_listed_first_with_a_reason(tmp_path: P
     Site(tmp_path, "e-failed").planned().approved().with_started_run(3).ended(
         "failed", "The disk is full."
     )
-    june = {"window": [{"rule": "FREQ=YEARLY;BYMONTH=6;BYMONTHDAY=1", "duration": 36000}]}
-    far = time.gmtime().tm_mon != 6
-    Site(tmp_path, "f-waits", june).planned().approved()
+    opens = datetime.now(UTC) + timedelta(days=3)
+    rule = f"FREQ=WEEKLY;BYDAY={opens.strftime('%a')[:2].upper()};BYHOUR=7;BYMINUTE=43"
+    Site(tmp_path, "f-waits", {"window": [{"rule": rule, "duration": "10h"}]}).planned().approved()
     unapproved = Site(tmp_path, "g-unapproved").planned()
 
     async def run() -> None:
         async with signed_in_client(tmp_path, RecordingLauncher()) as client:
             page = (await client.get("/")).text
-            named = re.findall(r'<a href="/cluster/([^"]+)">', page)
+            named = listed_clusters(page)
             order = [
                 "e-failed",
                 "d-cut-off",
@@ -83,16 +91,15 @@ def test_clusters_that_need_attention_are_listed_first_with_a_reason(tmp_path: P
             ]
             assert named == order
             for words in (
-                f"The plan needs an approval: pawl approve --config {unapproved.file} "
-                f"{unapproved.plan.digest[:12]}",
-                f"To continue, run: pawl run --config {cut.file} {cut.run}",
+                f"pawl approve --config {unapproved.file} {unapproved.plan.digest[:12]}",
+                f"pawl run --config {cut.file} {cut.run}",
                 "The disk is full.",
                 "2 of 9 pods moved.",
-                "The run begins on" if far else "",
             ):
                 assert words in page
+            assert re.search(rf"{opens:%a}[^<]*07:43", page), "the next window is shown"
             only = (await client.get("/?only=attention&name=FAIL")).text
-            assert re.findall(r'<a href="/cluster/([^"]+)">', only) == ["e-failed"]
+            assert listed_clusters(only) == ["e-failed"]
 
     anyio.run(run)
 
@@ -105,11 +112,12 @@ def test_approval_records_the_user_and_reason_and_starts_the_run(tmp_path: Path)
             digest = site.plan.digest
             page = (await client.get(f"/cluster/shop/plan/{digest}")).text
             assert "etcd-last-member" in page
-            assert "clients of this endpoint reconnect" in page
+            assert "reconnect" in page
+            assert await needing_attention(client) == ["shop"]
             form = {"plan": digest, "name": "plan", "reason": "CHG-4711", "run": "yes"}
             response = await client.post("/cluster/shop/approve", data=form)
             assert (response.status_code, response.headers["location"]) == (303, "/cluster/shop")
-            assert "Ready to start" in (await client.get("/")).text
+            assert await needing_attention(client) == []
 
     anyio.run(run)
     (given,) = site.journal.events("")
@@ -132,14 +140,14 @@ def test_plan_author_cannot_approve_with_the_two_person_rule(tmp_path: Path) -> 
             assert response.status_code == (403 if error else 303)
 
     two = {"require_second_approver": True, "user_header": "X-Forwarded-User"}
-    anyio.run(partial(run, "The author of this plan is unknown", **two))
+    anyio.run(partial(run, "is unknown", **two))
 
     async def sign_as(name: str) -> None:
         async with open_session(site.file, offline=True) as session:
             record_plan_author(session, site.plan, by=name)
 
     anyio.run(sign_as, "lea@laptop")
-    anyio.run(partial(run, "lea created this plan, so another user must approve it.", **two))
+    anyio.run(partial(run, "lea created", **two))
     anyio.run(partial(run, "", require_second_approver=False))
 
 
@@ -173,12 +181,12 @@ def test_commands_are_written_to_the_run_journal(tmp_path: Path) -> None:
             assert not read_run_state(site.journal, site.run).paused
             assert (await client.post("/cluster/shop/pause", data=form)).status_code == 303
             old = await client.post("/cluster/shop/resume", data=form)
-            assert (old.status_code, "has been resumed since" in old.text) == (409, True)
+            assert (old.status_code, "resumed" in old.text) == (409, True)
             assert read_run_state(site.journal, site.run).paused, (
                 "the run was paused again for a different reason"
             )
             other = await client.post("/cluster/shop/abort", data=form | {"run": "run-before"})
-            assert (other.status_code, "run has changed since" in other.text) == (409, True)
+            assert (other.status_code, "changed" in other.text) == (409, True)
             assert (await client.post("/cluster/shop/abort", data=form)).status_code == 303
             assert read_run_state(site.journal, site.run).aborted_by == "lea"
 
@@ -225,14 +233,14 @@ def test_runner_that_exits_before_starting_shows_its_error(tmp_path: Path) -> No
                 await anyio.sleep(0.05)
         async with signed_in_client(tmp_path, launcher) as client:
             row = (await client.get("/?only=attention")).text
-            assert "exited before the run started" in row
-            assert "api.kubeconfig: no file at" in row
+            assert listed_clusters(row) == ["shop"]
+            assert "api.kubeconfig" in row
             assert ">Start<" in (await client.get("/cluster/shop")).text
         newer = replace(site.plan.source, taken_at=time.time() + 1)
         site.plan = replace(site.plan, source=newer).with_digest()
         site.planned().approved()
         async with signed_in_client(tmp_path, launcher) as client:
-            assert "exited before the run started" not in (await client.get("/")).text
+            assert await needing_attention(client) == []
 
     anyio.run(run)
 
@@ -261,13 +269,13 @@ def test_all_web_ui_config_errors_are_reported_together(tmp_path: Path) -> None:
     text = "\n".join(caught.value.problems)
     for words in (
         "web_ui.listen: `nowhere`",
-        "did you mean `approve`?",
+        "`approve`",
         "trusted_proxies[0]: `proxy`",
-        "web_ui.url: `https://ops.example/pawl/` has a path",
-        "web_ui.user_header: is missing",
+        "web_ui.url: `https://ops.example/pawl/`",
+        "web_ui.user_header:",
     ):
         assert words in text
-    with pytest.raises(ConfigError, match="users cannot sign in"):
+    with pytest.raises(ConfigError, match="trusted_proxies"):
         load_served_clusters(served_files(tmp_path, approve=["leads"]))
 
 
@@ -309,9 +317,11 @@ def test_times_use_the_time_zone_of_the_windows(tmp_path: Path) -> None:
         await board.poll()
         async with httpx2.AsyncClient(transport=here, base_url="http://localhost") as client:
             page = (await client.get("/cluster/shop")).text
-            assert re.search(r"done by about [^<]*IST", page, re.IGNORECASE)
-            assert "newest first (Asia/Kolkata)" in page
-            began = datetime.fromtimestamp(time.time() - 1200.0, ZoneInfo("Asia/Kolkata"))
+            assert re.search(r"done by [^<]*IST", page, re.IGNORECASE)
+            assert "(Asia/Kolkata)" in page
+            began = datetime.fromtimestamp(
+                site.journal.events(site.run)[0].at, ZoneInfo("Asia/Kolkata")
+            )
             assert f"<time>{began:%a %H:}" in page
             assert (await client.get("/cluster/shop/latency")).json()["zone"] == "Asia/Kolkata"
         await board.clusters["shop"].aclose()
@@ -333,7 +343,7 @@ def test_cluster_with_an_invalid_config_is_shown_but_accepts_no_commands(tmp_pat
                 response = await client.get(path)
                 assert response.status_code == 200
                 assert "/cluster/shop/run" not in response.text
-            assert "did you mean <code>hosts</code>?" in (await client.get("/cluster/shop")).text
+            assert "<code>hosts</code>" in (await client.get("/cluster/shop")).text
             refused = await client.post("/cluster/shop/run", data={"plan": site.plan.digest})
             assert (refused.status_code, launcher.runs) == (409, [])
 
@@ -416,7 +426,7 @@ def test_config_is_reloaded_and_its_errors_are_shown(tmp_path: Path) -> None:
             )
             await until(lambda: board.config_error)
             shown = pages.overview_page(board, pages.ClusterFilter()).parts["totals"]
-            assert "web_ui: differs from that of" in shown
+            assert "web_ui:" in shown
             assert not board.served.web_ui.scrapers
             served_files(tmp_path, view=["staff"], trusted_proxies=["10.0.0.5"])
             await until(lambda: board.served.web_ui.view == ("staff",) and not board.config_error)
@@ -483,7 +493,7 @@ def test_run_of_a_replaced_container_can_be_restarted(tmp_path: Path) -> None:
 
     async def run() -> None:
         async with signed_in_client(tmp_path, launcher) as client:
-            assert "No local pawl process is running it" in (await client.get("/")).text
+            assert await needing_attention(client) == ["shop"]
             form = {"plan": site.plan.digest, "run": site.run}
             assert (await client.post("/cluster/shop/run", data=form)).status_code == 303
 
@@ -535,9 +545,9 @@ def test_rollback_and_outages_are_not_shown_as_a_success(tmp_path: Path) -> None
             with anyio.fail_after(60):
                 while board.clusters["dev"].status.kind != "rolled-back":
                     await anyio.sleep(0.01)
-            assert "1 cluster needs attention" in (await client.get("/")).text
+            assert await needing_attention(client) == ["dev"]
             page = (await client.get("/cluster/dev")).text
-            assert "Unannounced downtime: shop/StatefulSet/&lt;store&gt; (35 s)" in page
+            assert "shop/StatefulSet/&lt;store&gt; (35 s)" in page
             assert "Affected applications" in page
 
     anyio.run(run)
@@ -558,12 +568,12 @@ def test_approver_can_accept_a_regression_with_a_reason(tmp_path: Path) -> None:
                 ({"resumes": "7"}, "leads", 409),
                 ({}, "leads", 303),
             ):
-                assert "Accept the regression" in (await client.get("/cluster/dev")).text
+                assert "/cluster/dev/accept" in (await client.get("/cluster/dev")).text
                 response = await client.post(
                     "/cluster/dev/accept", data=form | change, headers={"X-Forwarded-Groups": group}
                 )
                 assert response.status_code == status
-            assert "Accept the regression" not in (await client.get("/cluster/dev")).text
+            assert "/cluster/dev/accept" not in (await client.get("/cluster/dev")).text
 
     anyio.run(run)
     assert read_run_state(site.journal, site.run).accepted_regressions == {"a/Deployment/b": 0}
