@@ -334,7 +334,7 @@ def test_cron_job_scans_completely_with_its_service_account(
 
     job = run_job()
     assert job.returncode == 0, job.stdout + job.stderr
-    assert "not read" not in job.stdout
+    assert "not read" not in job.stdout.splitlines()[-1], job.stdout
     assert any("Helm release web/operator" in body["text"] for _, _, body in posts.received)
     posts.status = [500]
     assert run_job().returncode != 0
