@@ -376,8 +376,6 @@ def _hook_problems(hooks: list[Any]) -> Iterator[str]:
             yield f"hooks[{index}].name: `{name}` is used twice; give each hook its own name"
 
 
-
-
 def _schedule_problems(data: Mapping[str, Any]) -> Iterator[str]:
     """Yield the errors in the maintenance windows and change freezes of the `policy` section."""
     for index, each in enumerate(as_list(data.get("window"))):
