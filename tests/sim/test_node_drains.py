@@ -8,11 +8,10 @@ import math
 
 from msgspec.structs import replace
 
-from pawl.core.model.events import Waiting
+from pawl.core.model.events import Drained, Waiting, of_type
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.plan import digest_of
 from pawl.core.model.settings.pace import Pace
-from pawl.core.report.drain_times import drain_times
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
 from support.sim.clusters import FAST_POLICY, prepare_node_upgrade, with_dependency_chain
@@ -112,7 +111,7 @@ async def test_run_uses_the_pace_of_its_plan() -> None:
         )
         result = await run_plan(cluster, plan)
         assert result.outcome == "done", result.why
-        assert {e.cap for e in drain_times(cluster.journal.entries)} == {cap}
+        assert {e.times.cap for e in of_type(cluster.journal.entries, Drained)} == {cap}
         assert any("to stay Ready for 10 s" in w for w in wait_reasons(cluster)) is settles
         assert not any("99 s" in w for w in wait_reasons(cluster))
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from pawl.core.engine.dependencies import with_dependencies
 from pawl.core.model.actions import PointOfNoReturn, StageBinaries
-from pawl.core.model.binaries import Binaries, checksums_for
+from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import Installed
 from pawl.core.model.packages import Capability, PackageInfo, parse_capabilities, resolve
@@ -72,7 +72,14 @@ async def test_dependency_is_pinned_only_for_the_hosts_that_need_it() -> None:
     artifact = Artifact(component="kubelet", version=Version(1, 37, 0), files=files, source="")
     runtime = MixedRuntime(session.process, session.hosts)
     rows = await with_dependencies(KUBELET, artifact, hosts, cluster.state(), runtime)
-    pinned = [set(checksums_for(rows, host, "1.37.0", ["kubelet"])["kubelet"]) for host in hosts]
+    pinned = [
+        set(
+            approved_checksums(
+                rows, HostComponent(host=host, component="kubelet", version="1.37.0")
+            )
+        )
+        for host in hosts
+    ]
     assert pinned == [{"kubeadm.deb", "tools.deb"}, {"kubeadm.deb"}]
 
 

@@ -83,18 +83,6 @@ def approved_checksums(binaries: Collection[Binaries], install: HostComponent) -
     return installed_checksums(rows, install) or own or others
 
 
-def checksums_for(
-    binaries: Collection[Binaries], host: str, version: str, components: Iterable[str]
-) -> dict[str, FileChecksums]:
-    """Return the binary checksums that the plan allows for a version on one host, by component.
-    Components without checksums are omitted."""
-    found = {
-        c: approved_checksums(binaries, HostComponent(host=host, component=c, version=version))
-        for c in components
-    }
-    return {component: files for component, files in found.items() if files}
-
-
 def contains_files(actual: FileChecksums, expected: FileChecksums) -> bool:
     """Return whether all expected files are present with their checksums. Extra files are
     allowed."""

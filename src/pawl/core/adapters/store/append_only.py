@@ -22,10 +22,8 @@ def open_append_only(
     schema: str,
     *,
     append_only_tables: Iterable[str],
-    description: str,
     version: int,
     busy_timeout: float,
-    any_thread: bool = False,
 ) -> sqlite3.Connection:
     """Open a SQLite database, create its tables if necessary, and return the connection.
 
@@ -33,10 +31,8 @@ def open_append_only(
         path: The database file.
         schema: The SQL statements that create the tables.
         append_only_tables: The names of the tables in which UPDATE and DELETE are rejected.
-        description: The name of the database in error messages, such as "journal".
         version: The schema version that the caller supports.
         busy_timeout: Seconds to wait for another process's transaction.
-        any_thread: Whether other threads may use the connection.
 
     Raises:
         PawlError: The file has a newer schema version.
@@ -50,22 +46,19 @@ def open_append_only(
     # still write to.
     with contextlib.suppress(FileExistsError):
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600))
-    db = sqlite3.connect(
-        path, timeout=busy_timeout, isolation_level=None, check_same_thread=not any_thread
-    )
+    db = sqlite3.connect(path, timeout=busy_timeout, isolation_level=None)
     _enable_wal(db, time.monotonic() + busy_timeout)
     db.execute("PRAGMA synchronous=FULL")
     (stored_version,) = db.execute("PRAGMA user_version").fetchone()
     if stored_version > version:
         raise PawlError(
-            f"the {description} {path} was written by a newer version of pawl (format "
+            f"the journal {path} was written by a newer version of pawl (format "
             f"{stored_version}; "
             f"this version reads format {version}). Use the newer version, or move the file away."
         )
     if stored_version < version:  # Opening an up-to-date database must not write to it.
         db.executescript(
-            schema
-            + "".join(_append_only_triggers(table, description) for table in append_only_tables)
+            schema + "".join(_append_only_triggers(table) for table in append_only_tables)
         )
         db.execute(f"PRAGMA user_version={version}")
     return db
@@ -88,8 +81,8 @@ def _enable_wal(db: sqlite3.Connection, deadline: float) -> None:
         time.sleep(0.01)
 
 
-def _append_only_triggers(table: str, description: str) -> str:
-    abort = f"BEGIN SELECT RAISE(ABORT, 'the {description} is append-only'); END;\n"
+def _append_only_triggers(table: str) -> str:
+    abort = "BEGIN SELECT RAISE(ABORT, 'the journal is append-only'); END;\n"
     return (
         f"CREATE TRIGGER IF NOT EXISTS {table}_keep BEFORE UPDATE ON {table} {abort}"
         f"CREATE TRIGGER IF NOT EXISTS {table}_stay BEFORE DELETE ON {table} {abort}"

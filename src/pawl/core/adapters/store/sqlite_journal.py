@@ -78,7 +78,6 @@ class SqliteJournal:
                 path,
                 _TABLES,
                 append_only_tables=["events", "plans"],
-                description="journal",
                 version=SCHEMA_VERSION,
                 busy_timeout=BUSY_SECONDS,
             )

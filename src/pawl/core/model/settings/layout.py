@@ -12,8 +12,6 @@ from pawl.core.model.settings.section import Section
 
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 WORKER = ("kubelet", "kube-proxy")
-COMPONENTS_BY_ROLE = {"control-plane": CONTROL_PLANE, "worker": WORKER}
-"""The Kubernetes components that run on a host of each role."""
 CLOUD_CONTROLLER = "cloud-controller-manager"
 """Each cloud provider releases this component separately, so pawl upgrades it as an add-on."""
 COMPONENTS = ("etcd", *CONTROL_PLANE, CLOUD_CONTROLLER, *WORKER)
