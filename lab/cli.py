@@ -16,6 +16,7 @@ from cyclopts import App, CycloptsError, Parameter
 from lab import load as traffic
 from lab.demo import demo
 from lab.immutable.account import Account
+from lab.kubeadm.node import V1BETA4_SINCE
 from lab.kubeadm.releases import CRICTL_OPTIONAL_SINCE, by_kubeadm, default_etcd
 from lab.kubeadm.vm_node import KUBELET_PATCHES_SINCE
 from lab.labs import open_lab, prefetch
@@ -26,6 +27,7 @@ from lab.versions import resolve
 from pawl.cli import main as pawl_main
 from pawl.cli.options import Format, Output, format_default
 from pawl.cli.tabular import emit
+from pawl.core.adapters.files import cache_home
 from pawl.core.model.errors import ConfigError, PawlError
 from pawl.core.model.version import Minor
 
@@ -114,6 +116,9 @@ def up(
     crictl: Annotated[
         bool, Parameter(help="Install crictl on kubeadm nodes. Optional from Kubernetes 1.32.")
     ] = True,
+    slow_host: Annotated[
+        bool, Parameter(help="Adapt a kubeadm lab to a host with an emulated CPU.", negative=())
+    ] = False,
     encryption: Annotated[bool, Parameter(help="Encrypt Secrets at rest.", negative=())] = False,
     monitoring: Annotated[
         bool, Parameter(help="Run Prometheus on a dedicated machine.", negative=())
@@ -172,6 +177,12 @@ def up(
             f"--no-crictl requires --layout kubeadm, containerd and Kubernetes "
             f"{CRICTL_OPTIONAL_SINCE} or newer"
         )
+    is_small = layout == "kubeadm" and control_planes == 1
+    if slow_host and not (is_small and Minor.parse(kubernetes) >= V1BETA4_SINCE):
+        problems.append(
+            "--slow-host requires --layout kubeadm, --control-planes 1 and Kubernetes "
+            f"{V1BETA4_SINCE} or newer"
+        )
     if problems:
         raise ConfigError("tools/lab up", problems)
     etcd = etcd or (ETCD_DEFAULT[1] if layout == "pawl" else default_etcd(kubernetes))
@@ -185,6 +196,7 @@ def up(
         workers=workers,
         cri_o=cri_o,
         vms=vms,
+        slow_host=slow_host,
         crictl=crictl,
         containerd_target=containerd_to,
         encryption=encryption,
@@ -212,6 +224,7 @@ SETTINGS = (
     "workers",
     "cri_o",
     "vms",
+    "slow_host",
     "crictl",
     "encryption",
     "scrape",
@@ -249,16 +262,25 @@ def ignored_setting_warnings(existing: LabSpec, requested: LabSpec) -> list[str]
 
 @app.command
 def down(*, name: Name = DEFAULT) -> None:
-    """Delete a lab, including all of its processes, namespaces, mounts and files.
+    """Delete a lab, revert its changes to the host, and list the changes that remain.
 
     For example:
 
         tools/lab down --name small
     """
     existed = name in labs(default_root())
-    open_lab(name).down()  # also cleans up after a lab whose record is missing
+    remaining = open_lab(name).down()  # also cleans up after a lab whose record is missing
     if not existed:
         print(f"there was no lab {name!r} (labs: {_lab_names()})", file=sys.stderr)
+        return
+    if labs(default_root()):
+        remaining.append(f"other labs and their kernel settings: {_lab_names()}")
+    if (installed := cache_home() / "installed-packages").exists():  # written by tools/setup
+        names = " ".join(sorted(set(installed.read_text().split())))
+        remaining.append(f"Debian packages, which `apt-get purge` removes: {names}")
+    remaining.append(f"the cache, which you can delete if no lab exists: {cache_home()}")
+    heading = f"Lab {name} was deleted. These changes to the host remain:"
+    print(heading, *remaining, sep="\n  - ", file=sys.stderr)
 
 
 def _lab_names() -> str:

@@ -10,25 +10,27 @@ from __future__ import annotations
 import secrets
 import shutil
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
 import msgspec
 
-from lab import archive, config, monitoring, roles, workloads
+from lab import archive, config, logs, monitoring, roles, workloads
 from lab.immutable import account
 from lab.kubeadm import image as node_image
 from lab.kubeadm import kubespray, mirror, node
 from lab.kubeadm.releases import plan_options
 from lab.machines import cgroups, cloudinit, fixed_disks, host, image, network, vm_image
 from lab.machines.addressing import MAX_LABS, capacity
+from lab.machines.host_changes import HostChanges
 from lab.machines.machine import LabMachine, forget, new_identity
 from lab.machines.vm import VirtualMachine
 from lab.pki import Pki, ssh_key
-from lab.probe import APPLY, VM_READY_TIMEOUT, NotReady, Prober, wait
+from lab.probe import APPLY, READY_TIMEOUT, VM_READY_TIMEOUT, NotReady, Prober, wait
 from lab.progress import LogLine, Progress
 from lab.roles import bare
 from lab.spec import LabRole, LabSpec, MachineSpec, check_name
@@ -113,11 +115,39 @@ class Lab:
         finally:
             prober.close()
 
+    def save_logs(self) -> Path:
+        """Copy the machines' logs to a directory that outlives the lab, and return it."""
+        directory = self._cache / "logs" / self.name
+        logs.save(self.dir, directory)
+        return directory
+
+    @contextmanager
+    def _explaining_timeouts(self) -> Iterator[None]:
+        """If a wait fails, save the logs and print the errors of the affected machines."""
+        try:
+            yield
+        except NotReady as error:
+            directory = self.save_logs()
+            for path in sorted(directory.glob(f"{error.machine or '*'}.log")):
+                if errors := logs.last_errors(path.read_text()):
+                    self._log("\n  ".join((f"The last errors on {path.stem}:", *errors)))
+            self._log(f"The logs of all machines were saved in {directory}.")
+            raise
+
     # -- creation
 
     def up(self, requested: LabSpec | None = None) -> LabSpec:
         """Create a new lab from `requested`, or repair an existing lab according to its
         lab.json."""
+        with self._explaining_timeouts():
+            return self._up(requested)
+
+    def build_images(self, requested: LabSpec) -> None:
+        """Build the machine images of a lab in advance, without creating the lab."""
+        for m in requested.initial_machines():
+            self._layer(requested, m)
+
+    def _up(self, requested: LabSpec | None) -> LabSpec:
         known = self.dir.read() if self.dir.exists() else requested
         host.check(
             monitoring=known is not None and known.scrape > 0,
@@ -125,14 +155,13 @@ class Lab:
             vms=known is not None and bool(known.vms),
         )
         with self.dir.locked(exclusive=True):
+            HostChanges().apply()
             lab = self._load_or_create_spec(requested)
-            host.raise_limits()
             self.dir.make_disks()
             progress = Progress(self._log)
             progress.enter("image", f"lab {lab.name}, Kubernetes {lab.versions['kubernetes']}")
             self._create_credentials(lab)
-            for m in lab.initial_machines():
-                self._layer(m)
+            self.build_images(lab)
             network.ensure_bridge(lab.name, lab.network)
             machines = self._ensure_machines(lab)
             is_immutable = lab.layout == "immutable"
@@ -224,25 +253,25 @@ class Lab:
         monitoring.publish(lab, self.dir, machines)
         config.save(lab, self.dir, machines)
 
-    def _layer(self, m: MachineSpec) -> Path:
+    def _layer(self, lab: LabSpec, m: MachineSpec) -> Path:
         """Return the machine's image."""
-        if m.name in self.spec.vms:
+        if m.name in lab.vms:
             return vm_image.build(self._cache)
-        return self._image(m.role if m.role == "mirror" else m.layout, m.versions)
+        return self._image(lab, m.role if m.role == "mirror" else m.layout, m.versions)
 
-    def _image(self, kind: str, versions: Mapping[str, str]) -> Path:
+    def _image(self, lab: LabSpec, kind: str, versions: Mapping[str, str]) -> Path:
         """Return the image of a layout or mirror, verified once in this process."""
-        key = (kind, self.spec.token, *sorted(versions.items()))
+        key = (kind, lab.token, *sorted(versions.items()))
         with self._layers_lock:
             if key not in self._layers or not self._layers[key].exists():  # it may have been pruned
                 self._cache.mkdir(parents=True, exist_ok=True)
-                self._layers[key] = self._build_image(kind, versions)
+                self._layers[key] = self._build_image(lab, kind, versions)
             return self._layers[key]
 
-    def _build_image(self, kind: str, versions: Mapping[str, str]) -> Path:
+    def _build_image(self, lab: LabSpec, kind: str, versions: Mapping[str, str]) -> Path:
         images = archive.ensure(self._cache)
         if kind == "mirror":
-            return mirror.build(self._cache, self._fetch, self.spec, images)
+            return mirror.build(self._cache, self._fetch, lab, images)
         if kind == "bare":
             return bare.build(self._cache, images)
         if kind == "kubespray":
@@ -250,14 +279,14 @@ class Lab:
             return kubespray.build(self._cache, self._fetch, release, etcd, images)
         if kind == "kubeadm":
             release, other = versions["kubernetes"], versions.get("cri-o")
-            if release not in self.spec.releases:
+            if release not in lab.releases:
                 raise Refused(
                     [
                         f"the mirror of lab {self.name} has no packages of Kubernetes {release}. "
                         f"Create a lab with `tools/lab up --layout kubeadm --to {release}`."
                     ]
                 )
-            source = self._image("mirror", {})
+            source = self._image(lab, "mirror", {})
             binaries = self._fetch("cri-o", other).files if other else ()
             return node_image.build(self._cache, source, release, images, binaries)
         artifacts = {name: self._fetch(name, version) for name, version in versions.items()}
@@ -268,7 +297,7 @@ class Lab:
         if machine.running():
             return
         spec = machine.dir.read()
-        layer = self._layer(spec)
+        layer = self._layer(machine.lab, spec)
         written = machine.dir.path / "written"
         if not written.exists() or written.read_text() != spec.identity:
             machine.kill()
@@ -289,14 +318,14 @@ class Lab:
         try:
             etcd = [m for m in machines if m.has_etcd]
             progress.enter("etcd", counted(len(etcd), "member"))
-            _await_vms(prober, etcd)
+            _await_slow_machines(prober, etcd)
             for m in etcd:
-                wait(f"a healthy etcd on {m.name}", lambda m=m: prober.etcd_serves(m))  # type: ignore[misc]
+                wait(f"a healthy etcd on {m.name}", partial(prober.etcd_serves, m), machine=m.name)
                 self._mark_bootstrapped(m)
-            servers = [prober.address(m) for m in machines if m.role == "control-plane"]
+            servers = [m for m in machines if m.role == "control-plane"]
             progress.enter("api servers", f"{len(servers)} behind one load balancer")
-            for address in servers:
-                wait(f"a ready API server at {address}", lambda a=address: prober.api_ready(a))  # type: ignore[misc]
+            for m in servers:
+                wait(f"a ready API server on {m.name}", partial(prober.serves, m), machine=m.name)
             balancer = str(lab.network.load_balancer)
             wait("the API through the load balancer", lambda: prober.api_ready(balancer))
             self._apply(prober, balancer, workloads.access())
@@ -322,10 +351,10 @@ class Lab:
         self._await_account(prober, balancer)
         items = workloads.applications()
         self._apply(prober, balancer, items)
-        _await_vms(prober, nodes)
+        _await_slow_machines(prober, nodes)
         for m in nodes:
-            wait(f"node {m.name}", lambda m=m: _node_ready(prober, balancer, m.name))  # type: ignore[misc]
-            wait(f"kube-proxy on {m.name}", lambda m=m: prober.serves(m))  # type: ignore[misc]
+            wait(f"node {m.name}", partial(_node_ready, prober, balancer, m.name), machine=m.name)
+            wait(f"kube-proxy on {m.name}", partial(prober.serves, m), machine=m.name)
         progress.enter("workloads", "web, redis and its backend")
         for item in items:
             if item["kind"] in ("Deployment", "StatefulSet"):
@@ -350,8 +379,9 @@ class Lab:
             items = prober.request(balancer, "GET", f"{apps}/{kind}")["items"]
             return all(map(workloads.is_rolled_out, items))
 
-        wait("kube-proxy on every node", lambda: all_ready("daemonsets"))
-        wait("CoreDNS with all its replicas", lambda: all_ready("deployments"))
+        timeout = VM_READY_TIMEOUT if prober.lab.slow_host else READY_TIMEOUT
+        wait("kube-proxy on every node", lambda: all_ready("daemonsets"), timeout)
+        wait("CoreDNS with all its replicas", lambda: all_ready("deployments"), timeout)
 
     @staticmethod
     def _await_scrapes(prober: Prober) -> None:
@@ -438,7 +468,8 @@ class Lab:
             machine = self.machine(name)
             with flock(directory.path / ".lock"):
                 self._boot(machine)
-            machine.wait_ssh()
+            with self._explaining_timeouts():
+                machine.wait_ssh()
         return machine
 
     def replace(
@@ -465,13 +496,14 @@ class Lab:
                     identity=new_identity(),
                 )
                 # Build the image first, so that a missing artifact does not destroy the machine.
-                self._layer(new)
+                self._layer(machine.lab, new)
                 machine.shutdown()
                 machine.dir.save(new)
                 if blank_disk:
                     shutil.rmtree(machine.dir.disks, ignore_errors=True)
                 self._boot(machine)
-            machine.wait_ssh()
+            with self._explaining_timeouts():
+                machine.wait_ssh()
         return machine
 
     def remove(self, name: str) -> None:
@@ -503,7 +535,8 @@ class Lab:
             machine = self.machine(name)
             with flock(machine.dir.path / ".lock"):
                 self._boot(machine)
-            machine.wait_ssh()
+            with self._explaining_timeouts():
+                machine.wait_ssh()
 
     def reboot(self, name: str) -> None:
         """Power-cycle a machine, like `reboot -f` on a VM."""
@@ -512,9 +545,12 @@ class Lab:
 
     # -- deletion
 
-    def down(self) -> None:
-        """Stop all processes of the lab and delete its network and files, even if it is
-        incomplete."""
+    def down(self) -> list[str]:
+        """Stop the lab's processes and delete its network and files, even if it is incomplete.
+
+        Deleting the last lab also reverts the host's kernel settings. Returns a description of
+        each kernel change that could not be reverted.
+        """
         cgroups.kill(self.name, account.CGROUP)  # it holds the lock while it boots a machine
         with self.dir.locked(exclusive=True):
             cgroups.kill(self.name)
@@ -526,14 +562,19 @@ class Lab:
             network.remove_bridges(self.name)
             fixed_disks.unmount_all(self.dir)
             self.dir.remove()
-        if not labs(self.dir.path.parent):
-            host.restore_limits()
+        return [] if network.used_indexes() else HostChanges().revert()
 
 
-def _await_vms(prober: Prober, machines: list[MachineSpec]) -> None:
+def _await_slow_machines(prober: Prober, machines: list[MachineSpec]) -> None:
     for m in machines:
-        if m.name in prober.lab.vms:
-            wait(f"virtual machine {m.name}", partial(prober.serves, m), VM_READY_TIMEOUT, 2)
+        if m.name in prober.lab.vms or prober.lab.slow_host:
+            wait(
+                f"kubeadm on {m.name}",
+                partial(prober.serves, m),
+                VM_READY_TIMEOUT,
+                2,
+                machine=m.name,
+            )
 
 
 def _node_ready(prober: Prober, address: str, name: str) -> bool:

@@ -28,7 +28,11 @@ APPLY = "?fieldManager=pawl-lab&force=true"
 
 
 class NotReady(PawlError):
-    """A lab component did not become ready in time."""
+    """A lab component did not become ready in time. `machine` is its host's name, if known."""
+
+    def __init__(self, message: str, machine: str = "") -> None:
+        super().__init__(message)
+        self.machine = machine
 
 
 class Prober:
@@ -119,21 +123,29 @@ class Prober:
 
 
 def wait(
-    what: str, ready: Callable[[], bool], timeout: float = READY_TIMEOUT, interval: float = 0.25
+    what: str,
+    ready: Callable[[], bool],
+    timeout: float = READY_TIMEOUT,
+    interval: float = 0.25,
+    *,
+    machine: str = "",
 ) -> None:
     """Poll until `ready()` returns true, or raise `NotReady` with `what` and the last error.
 
     Failed requests are retried, because a load balancer with a single API server can briefly have
-    no backend.
+    no backend. `machine` names the machine whose logs can explain a timeout.
     """
     deadline = time.monotonic() + timeout
     while True:
-        last_error = ""
+        last_error, cpu_time = "", time.thread_time()
         try:
             if ready():
                 return
         except NotReady as error:
             last_error = f": {error}"
         if time.monotonic() > deadline:
-            raise NotReady(f"timed out after {timeout:.0f} s waiting for {what}{last_error}")
-        time.sleep(interval)
+            raise NotReady(
+                f"timed out after {timeout:.0f} s waiting for {what}{last_error}", machine
+            )
+        # On an emulated CPU, frequent polls would starve the component.
+        time.sleep(max(interval, min(5.0, 20 * (time.thread_time() - cpu_time))))

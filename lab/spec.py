@@ -110,6 +110,8 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
     containerd."""
     vms: tuple[str, ...] = ()
     """The names of the kubeadm nodes that are QEMU virtual machines instead of containers."""
+    slow_host: bool = False
+    """Whether a kubeadm lab uses long timeouts and less CPU time, to start on an emulated host."""
     fixed_disks: bool = False
     """Whether the initial etcd hosts have disks of a fixed size, which a test can fill."""
     crictl: bool = True

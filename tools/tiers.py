@@ -169,6 +169,15 @@ SHARDS = {
         newest=False,
         covers=("Debian VMs",),
     ),
+    "fresh-host": Tier(
+        "The lab on new Debian 12 and 13 hosts: `make demo` with KVM, or else a one-node cluster",
+        parallel_labs=tuple(
+            Suite(suite, (f"tests/lab/test_fresh_host.py::test_lab_runs_on_debian[{suite}]",))
+            for suite in ("bookworm", "trixie")
+        ),
+        artifacts="",  # the test fetches only one release
+        newest=False,
+    ),
     "maintenance": Tier(
         "Hooks, reboots and containerd upgrades",
         exclusive_labs=_labs("node_maintenance"),

@@ -11,7 +11,9 @@ import yaml
 
 from lab.kubeadm import crio, docker, packages, vm_node
 from lab.kubeadm.releases import PAUSE
+from lab.machines.cgroups import is_v2
 from lab.machines.cloudinit import File, Files, Seed
+from lab.machines.host import kernel_config
 from lab.pki import Pki
 from lab.probe import APPLY, Prober, wait
 from lab.roles import control_plane, worker
@@ -24,7 +26,7 @@ _FILE = "/etc/kubernetes/kubeadm.yaml"
 _AUDIT_POLICY, _AUDIT_LOGS = "/etc/kubernetes/audit-policy.yaml", "/var/log/kubernetes"
 _ENCRYPTION = "/etc/kubernetes/encryption.yaml"
 _PULL_FILE = "/root/kubeadm-images.yaml"
-_V1BETA4_SINCE = Minor(1, 31)
+V1BETA4_SINCE = Minor(1, 31)
 _REGISTRIES = ("registry.k8s.io", "k8s.gcr.io")
 """The default image repositories of kubeadm. Early 1.24 releases use the second."""
 
@@ -140,9 +142,24 @@ def first_boot(
     if seed.machine.name in seed.lab.vms:
         documents[0]["patches"] = {"directory": vm_node.PATCHES}
         documents[0]["nodeRegistration"]["ignorePreflightErrors"] = ["NumCPU"]
+    elif (config := kernel_config()) and config.is_relative_to("/boot"):
+        files[str(config)] = File(config.read_bytes())  # machines lack a separate /boot partition
+    if seed.lab.slow_host:
+        _adapt_to_slow_host(seed, documents)
     files.text(_FILE, yaml.safe_dump_all(documents, sort_keys=False), 0o600)
     unit = _UNIT.format(runtime=runtime, waits=waits, kubeadm=kubeadm, verb=verb, file=_FILE)
     files.text("/etc/systemd/system/kubeadm.service", unit + then)
+
+
+def _adapt_to_slow_host(seed: Seed, documents: list[dict[str, Any]]) -> None:
+    """Extend kubeadm's timeouts, use faster keys than RSA, and disable leader election."""
+    documents[0]["nodeRegistration"]["ignorePreflightErrors"].append("NumCPU")
+    waits = ("controlPlaneComponentHealthCheck", "kubeletHealthCheck", "kubernetesAPICall")
+    documents[0]["timeouts"] = dict.fromkeys(waits, "20m")
+    for cluster in (d for d in documents if d["kind"] == "ClusterConfiguration"):
+        cluster["encryptionAlgorithm"] = "ECDSA-P256"
+        cluster["controllerManager"]["extraArgs"] += _flags(seed, {"leader-elect": "false"})
+        cluster["scheduler"] = {"extraArgs": _flags(seed, {"leader-elect": "false"})}
 
 
 def _runtime(seed: Seed) -> tuple[str, str]:
@@ -165,8 +182,8 @@ def _registration(seed: Seed) -> dict[str, Any]:
         "kubeletExtraArgs": _flags(
             seed, {"node-ip": seed.address(), "node-labels": f"pawl.dev/pool={seed.machine.pool}"}
         ),
-        # This check fails on hosts with cgroup v1.
-        "ignorePreflightErrors": ["SystemVerification"],
+        # This check rejects cgroup v1, and cannot run without the kernel's configuration.
+        "ignorePreflightErrors": [] if is_v2() and kernel_config() else ["SystemVerification"],
     }
 
 
@@ -175,12 +192,12 @@ def _endpoint(seed: Seed) -> dict[str, Any]:
 
 
 def _api_version(seed: Seed) -> str:
-    return f"kubeadm.k8s.io/{'v1beta4' if seed.minor >= _V1BETA4_SINCE else 'v1beta3'}"
+    return f"kubeadm.k8s.io/{'v1beta4' if seed.minor >= V1BETA4_SINCE else 'v1beta3'}"
 
 
 def _flags(seed: Seed, flags: dict[str, str]) -> list[dict[str, str]] | dict[str, str]:
     """Return `extraArgs`, which is a map in v1beta3 and a list in v1beta4."""
-    if seed.minor < _V1BETA4_SINCE:
+    if seed.minor < V1BETA4_SINCE:
         return flags
     return [{"name": name, "value": value} for name, value in flags.items()]
 

@@ -16,6 +16,7 @@ PATCHES = "/etc/kubernetes/patches"
 _UNITS = ("containerd.service", "pawl-cgroups.service", "pawl-containers.service")
 _CONTAINER_FILES = (
     "/etc/passwd",
+    "/etc/shadow",
     "/etc/ssh/sshd_config",
     *(f"/etc/systemd/system/multi-user.target.wants/{unit}" for unit in _UNITS),
 )

@@ -22,9 +22,9 @@ import msgspec
 from lab.machines import cgroups, network
 from lab.machines.cloudinit import LINK, Files
 from lab.monitoring import TARGETS
+from lab.probe import NotReady
 from lab.spec import LabSpec, Layout, MachineSpec
 from lab.store import MachineDir, write
-from pawl.core.model.errors import PawlError
 from pawl.core.verify.prober.process import start_time
 
 SSH_TIMEOUT = 300.0
@@ -39,7 +39,7 @@ _SCRATCH = ("var/lib/containerd", "var/lib/containers", "var/lib/kubelet")
 """Node directories that cannot be on overlayfs."""
 
 
-class BootFailed(PawlError):
+class BootFailed(NotReady):
     """A lab machine failed to boot."""
 
 
@@ -52,9 +52,10 @@ class Runtime(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def forget(lab: str, machine: str) -> None:
-    """Remove the directory under /run that nspawn leaves behind when it is killed."""
-    with contextlib.suppress(OSError):
-        Path(f"/run/systemd/nspawn/propagate/{lab}.{machine}").rmdir()
+    """Remove the directories under /run that nspawn leaves behind when it is killed."""
+    for parent in ("propagate", "unix-export"):
+        with contextlib.suppress(OSError):
+            Path(f"/run/systemd/nspawn/{parent}/{lab}.{machine}").rmdir()
 
 
 def new_identity() -> str:
@@ -192,7 +193,7 @@ class LabMachine:
             )
         started = start_time(supervisor.pid)
         if started is None:
-            raise BootFailed(f"{self.name} exited immediately: {self.console_tail()}")
+            raise BootFailed(f"{self.name} exited immediately: {self.console_tail()}", self.name)
         known = Runtime(pid=supervisor.pid, started=started, image=image.name)
         write(self.dir.runtime_file, msgspec.json.encode(known))
 
@@ -209,7 +210,9 @@ class LabMachine:
         address, deadline = self.address(), time.monotonic() + SSH_TIMEOUT
         while time.monotonic() < deadline:
             if self.supervisor() is None:
-                raise BootFailed(f"{self.name} ended while booting: {self.console_tail()}")
+                raise BootFailed(
+                    f"{self.name} ended while booting: {self.console_tail()}", self.name
+                )
             try:
                 with socket.create_connection((address, 22), timeout=1) as connection:
                     connection.settimeout(30)
@@ -217,10 +220,11 @@ class LabMachine:
                         return
             except OSError:
                 pass
-            time.sleep(0.1)
+            time.sleep(2 if self.lab.slow_host else 0.1)
         raise BootFailed(
             f"{self.name} ({address}) does not answer on SSH after {SSH_TIMEOUT:.0f} s: "
-            f"{self.console_tail()}; see {self.dir.console}"
+            f"{self.console_tail()}",
+            self.name,
         )
 
     def _request_shutdown(self) -> bool:

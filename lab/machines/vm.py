@@ -51,6 +51,23 @@ def _tsc_khz(cpuinfo: str) -> int:
     return round(float(bogomips[0]) * 500)
 
 
+def qemu_command(image: Path, disk: Path, *, cpus: int, memory_mib: int) -> list[str]:
+    """Return the command that boots `disk` with the kernel of `image`, without a network."""
+    cpuinfo = Path("/proc/cpuinfo").read_text()
+    return [
+        "qemu-system-x86_64",
+        *accelerators(cpuinfo),
+        *("-cpu", "Westmere"),  # has no AVX, which is slow to emulate
+        *("-smp", str(cpus), "-m", str(memory_mib)),
+        *("-nodefaults", "-display", "none", "-serial", "stdio"),
+        *("-kernel", str(image / "vmlinuz")),
+        *("-append", f"{_KERNEL_OPTIONS} tsc_early_khz={_tsc_khz(cpuinfo)}"),
+        *("-device", "nvme,drive=root,serial=root"),  # its driver needs no initramfs
+        *("-drive", f"file={disk},format=raw,if=none,id=root,cache=unsafe"),
+        *("-device", "virtio-rng-pci"),
+    ]
+
+
 class VirtualMachine(LabMachine):
     """Handle of one virtual machine. The supervisor is QEMU, which survives a guest's reboot."""
 
@@ -72,21 +89,12 @@ class VirtualMachine(LabMachine):
             self._create_disk(image, spec, disk)
         tap = network.interface(spec.role, spec.slot)
         mac = "52:54:" + network.address(spec.role, spec.slot).packed.hex(":")
-        cpuinfo = Path("/proc/cpuinfo").read_text()
         return [
             *self._in_cgroups(),
-            "qemu-system-x86_64",
-            *accelerators(cpuinfo),
-            *("-cpu", "Westmere"),  # has no AVX, which is slow to emulate
-            *("-smp", "1", "-m", "3072", "-nodefaults", "-display", "none", "-serial", "stdio"),
+            *qemu_command(image, disk, cpus=1, memory_mib=3072),
             *("-monitor", f"unix:{self.dir.scratch}/monitor,server=on,wait=off"),
-            *("-kernel", str(image / "vmlinuz")),
-            *("-append", f"{_KERNEL_OPTIONS} tsc_early_khz={_tsc_khz(cpuinfo)}"),
-            *("-device", "nvme,drive=root,serial=root"),  # its driver needs no initramfs
-            *("-drive", f"file={disk},format=raw,if=none,id=root,cache=unsafe"),
             *("-netdev", f"tap,id=lab,ifname={tap},script={attach},downscript=no"),
             *("-device", f"virtio-net-pci,netdev=lab,mac={mac},romfile="),
-            *("-device", "virtio-rng-pci"),
         ]
 
     def _in_cgroups(self) -> list[str]:

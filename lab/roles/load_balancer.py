@@ -89,6 +89,8 @@ def render(seed: Seed, files: Files) -> None:
         for slot in range(MAX_WORKERS):
             address = seed.lab.network.address("worker", slot)
             text += f"    server node-{slot + 1} {address}:{port}\n"
+    if seed.lab.slow_host:  # health checks would use most of the CPU, and time out
+        text = text.replace("default-server check", "default-server no-check")
     files.text("/etc/haproxy/haproxy.cfg", text)
     files.text("/var/lib/haproxy/state", "1\n")
     files.enable("haproxy.service")

@@ -1,0 +1,1 @@
+"""A new Debian installation in QEMU, as the host of a lab."""
