@@ -12,7 +12,13 @@ from pawl.core.adapters.artifacts.factory import ArtifactStore, artifact_store
 from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.model.version import Version
 
-_PREBUILT = ("local", "cache", "download", "lab.sources.conda:CondaForge")
+_PREBUILT = (
+    "local",
+    "cache",
+    "download",
+    "lab.sources.github:GitHubRelease",
+    "lab.sources.conda:CondaForge",
+)
 LAB_ARTIFACTS = ArtifactsConfig(
     sources=(*_PREBUILT, "lab.sources.gobuild:SingleBuild"), max_cache_gb=12.0
 )

@@ -19,7 +19,7 @@ from lab.immutable.account import Account
 from lab.kubeadm.node import V1BETA4_SINCE
 from lab.kubeadm.releases import CRICTL_OPTIONAL_SINCE, by_kubeadm, default_etcd
 from lab.kubeadm.vm_node import KUBELET_PATCHES_SINCE
-from lab.labs import open_lab, prefetch
+from lab.labs import open_lab, prefetching
 from lab.machines.addressing import capacity
 from lab.spec import LabRole, LabSpec, Layout, Topology
 from lab.store import default_root, labs
@@ -208,9 +208,10 @@ def up(
     if name in labs(default_root()):
         for line in ignored_setting_warnings(lab.spec, spec):
             print(line, file=sys.stderr)
+        lab.up(spec)
     else:
-        prefetch(spec)
-    lab.up(spec)
+        with prefetching(spec):
+            lab.up(spec)
 
 
 SETTINGS = (

@@ -176,6 +176,10 @@ class Lab:
             if is_immutable:
                 machines = self._launch_instances(lab)
             self._await_ready(lab, machines, progress)
+            for name, version in mirror.late_artifacts(lab):
+                progress.enter("mirror", f"{name} {version}")
+                root = Path(f"/proc/{self.machine('mirror').leader()}/root")
+                mirror.publish_etcd(root, self._fetch(name, version))
             if lab.layout == "kubeadm" and not (self.dir.path / "raised").exists():
                 node.unpin_etcd(lab, self.pki)
             write(self.dir.path / "raised", "")

@@ -14,8 +14,9 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from itertools import pairwise
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -30,8 +31,10 @@ from lab.labs import LAB_COMMAND, open_lab
 from lab.store import LabDir, default_root
 from lab.versions import ETCD, intermediate_releases, resolve
 from pawl.cli import exit_codes
+from pawl.cli.commands.plan import print_plan
 from pawl.cli.options import SWITCH
 from pawl.core.model.errors import PawlError
+from pawl.core.model.plan import decode
 from pawl.core.model.version import Minor
 from pawl.core.model.waivers import RELEASE_NOTE
 
@@ -47,17 +50,35 @@ class DemoStopped(Exception):
         self.code = code
 
 
+def _minutes(seconds: float) -> str:
+    return f"{int(seconds) // 60}:{int(seconds) % 60:02d}"
+
+
 class DemoRunner:
     """Prints and runs the demo's commands, and tracks the elapsed time."""
 
-    def __init__(self) -> None:
-        self.started_at = time.monotonic()
+    def __init__(
+        self, setup_seconds: float = 0.0, clock: Callable[[], float] = time.monotonic
+    ) -> None:
+        self._clock = clock
+        self._started_at = clock() - setup_seconds
+        self._phases = [(0.0, "Install the prerequisites and select the versions")]
         self.child: subprocess.Popen[bytes] | None = None
         self.stopping = False
 
     def title(self, text: str) -> None:
-        elapsed = time.monotonic() - self.started_at
-        print(f"\n=== {int(elapsed) // 60}:{int(elapsed) % 60:02d}  {text}", flush=True)
+        """Start a phase, and print its title with the elapsed time."""
+        elapsed = self._clock() - self._started_at
+        self._phases.append((elapsed, text))
+        print(f"\n=== {_minutes(elapsed)}  {text}", flush=True)
+
+    def print_durations(self) -> None:
+        """Print the start time and the duration of each phase, and the total."""
+        total = self._clock() - self._started_at
+        print("\nSTART  DURATION  PHASE")
+        for (start, text), (end, _) in pairwise([*self._phases, (total, "")]):
+            print(f"{_minutes(start):>5}  {_minutes(end - start):>8}  {text}")
+        print(f"{_minutes(total):>15}  Total", flush=True)
 
     def run(
         self,
@@ -158,6 +179,7 @@ def demo(
         raise PawlError("the demo creates machines and network namespaces, so run it as root")
     if layout == "kubeadm" and node_strategy == "replace":
         raise PawlError("--node-strategy replace requires --layout systemd")
+    narrator = DemoRunner(float(os.environ.get("PAWL_SETUP_SECONDS", "0")))  # from tools/setup
     releases = choose(from_, to, lambda: anyio.run(prebuilt_releases, lab_store()))
     print(f"The demo upgrades Kubernetes {releases.source} to {releases.target}. {releases.reason}")
     if layout == "kubeadm":
@@ -167,7 +189,6 @@ def demo(
     etcd = (resolve("etcd", etcd_from or etcd[0]), resolve("etcd", etcd_to or etcd[1]))
     options = ["--workers", str(workers), *_lab_options(layout, releases, etcd)]
     strategy = node_strategy or ("in-place" if layout == "kubeadm" else "replace")
-    narrator = DemoRunner()
     code = 0
     with narrator.forwarding_signals():
         try:
@@ -175,7 +196,10 @@ def demo(
         except DemoStopped as stopped:
             code = stopped.code
             print(f"\nthe demo stopped (exit code {code})", file=sys.stderr)
+    if code and LabDir(default_root(), name).exists():
+        print(f"The machines' logs are in {open_lab(name).save_logs()}.", file=sys.stderr)
     if keep:
+        narrator.print_durations()
         print(f"\nThe lab was kept. To delete it, run `tools/lab down --name {name}`.")
         return code
     narrator.title("Clean up")
@@ -184,6 +208,7 @@ def demo(
     if config.exists():  # an interrupted run leaves its prober running, so it can be resumed
         narrator.run("verify", "probe", "stop", "--config", str(config), may_fail=True)
     narrator.run("down", "--name", name, command_name="tools/lab", may_fail=True)
+    narrator.print_durations()
     return code
 
 
@@ -200,8 +225,8 @@ def _lab_options(layout: str, releases: Choice, etcd: tuple[str, str]) -> list[s
     return options
 
 
-def _plan(narrator: DemoRunner, config: str, releases: Choice, *options: str) -> None:
-    """Run `pawl plan`, and acknowledge the release notes that block the plan.
+def create_plan(narrator: DemoRunner, config: str, releases: Choice, *options: str) -> None:
+    """Create and print the plan, and acknowledge any release notes that block it.
 
     Other refusals are retried, because a new cluster on a busy host can be briefly unhealthy.
     """
@@ -209,7 +234,8 @@ def _plan(narrator: DemoRunner, config: str, releases: Choice, *options: str) ->
     for _ in range(PLAN_ATTEMPTS - 1):
         code, output = narrator.run(*command, "-o", "json", may_fail=True, capture=True)
         if not code:
-            break
+            print_plan(decode(output.encode()), "text")
+            return
         if code not in (exit_codes.REFUSED, exit_codes.INCOMPLETE):
             raise DemoStopped(code)
         refusal = json.loads(output or "{}")
@@ -229,8 +255,6 @@ def _plan(narrator: DemoRunner, config: str, releases: Choice, *options: str) ->
             *("--by", "demo", "--note", "does not apply to the lab", "--config", config),
             may_fail=True,  # exit code 3 without internet access, but the notes are acknowledged
         )
-        if narrator.run(*command, may_fail=True)[0] == 0:
-            return
     narrator.run(*command)
 
 
@@ -242,7 +266,9 @@ def _upgrade(
     lab_options: list[str],
     node_strategy: str,
 ) -> None:
-    narrator.title(f"Create a cluster: Kubernetes {releases.source}, etcd {etcd[0]}")
+    narrator.title(
+        f"Fetch the binaries and create a cluster: Kubernetes {releases.source}, etcd {etcd[0]}"
+    )
     narrator.run(
         *("up", "--name", name, "--kubernetes", releases.source, "--etcd", etcd[0]),
         *lab_options,
@@ -255,7 +281,7 @@ def _upgrade(
     narrator.run("status", "--config", config, may_fail=True)  # the plan checks the health
     narrator.title(f"Plan the upgrade to Kubernetes {releases.target} and etcd {etcd[1]}")
     plan = Path(config).parent / "plan.json"
-    _plan(
+    create_plan(
         narrator,
         config,
         releases,

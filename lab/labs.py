@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
+from concurrent.futures import as_completed
+from contextlib import contextmanager
 
 import anyio
+from anyio.from_thread import start_blocking_portal
 
 from lab import archive
 from lab.artifacts import lab_store
@@ -14,56 +18,52 @@ from lab.machines import host
 from lab.sources.gobuild import GoModules
 from lab.spec import LabSpec
 from pawl.core.adapters.files import cache_home
-from pawl.core.model.errors import ArtifactError
 from pawl.core.model.version import Version
-from pawl.core.ports.artifacts import Artifact, ProgressCallback
+from pawl.core.ports.artifacts import Artifact, ProgressCallback, ignore_progress
 from pawl.output.artifact_progress import ProgressLines
 
 LAB_COMMAND = (sys.executable, "-m", "lab")
 """The command line that starts the lab's CLI from the current Python environment."""
 
 
-def prefetch(lab: LabSpec) -> None:
+@contextmanager
+def prefetching(lab: LabSpec) -> Iterator[None]:
     """Fetch the uncached artifacts of a new lab, so that their builds share one Go cache.
 
-    Kubernetes is downloaded while the other components are being built. Raises `ArtifactError`, or
-    `Refused` if this host cannot run the lab.
+    Kubernetes is downloaded while the other components are being built. The context is entered as
+    soon as the lab can boot, and the remaining artifacts are fetched in the background. Raises
+    `ArtifactError`, or `Refused` if this host cannot run the lab.
     """
     host.check(monitoring=lab.scrape > 0, cri_o=lab.cri_o > 0, vms=bool(lab.vms))
     store = lab_store(keep_go_cache=True)
+    builds = GoModules(store.cache.root)
     needed = [] if lab.layout == "pawl" else mirror.required_artifacts(lab)
     needed += [
         artifact for machine in lab.initial_machines() for artifact in machine.versions.items()
     ]
-    failures: list[ArtifactError] = []
+    missing = [
+        (name, version)
+        for name, version in dict.fromkeys(needed)
+        if Version.parse(version) not in anyio.run(store.resolver.local_versions, name)
+    ]
+    kubernetes = [artifact for artifact in missing if artifact[0] in ("kubernetes", "kubeadm")]
+    late = [artifact for artifact in missing if artifact in mirror.late_artifacts(lab)]
+    others = [artifact for artifact in missing if artifact not in kubernetes + late]
 
     async def fetch(artifacts: list[tuple[str, str]], report: ProgressCallback) -> None:
-        try:
-            for name, version in artifacts:
-                if not failures:
-                    await store.resolver.fetch(name, version, progress=report)
-        except ArtifactError as error:
-            failures.append(error)
+        for name, version in artifacts:
+            await store.resolver.fetch(name, version, progress=report)
 
-    async def fetch_missing() -> bool:
-        missing = [
-            (name, version)
-            for name, version in dict.fromkeys(needed)
-            if Version.parse(version) not in await store.resolver.local_versions(name)
-        ]
-        kubernetes = [artifact for artifact in missing if artifact[0] in ("kubernetes", "kubeadm")]
+    with start_blocking_portal() as portal:  # an error or Ctrl-C cancels its tasks
         with ProgressLines() as report:
-            async with anyio.create_task_group() as tasks:
-                tasks.start_soon(fetch, kubernetes, report)
-                tasks.start_soon(fetch, [a for a in missing if a not in kubernetes], report)
-        return bool(missing)
-
-    has_fetched = anyio.run(fetch_missing)
-    if failures:
-        raise failures[0]
-    if has_fetched:
-        builds = GoModules(store.cache.root)
+            tasks = [portal.start_task_soon(fetch, part, report) for part in (kubernetes, others)]
+            for task in as_completed(tasks):
+                task.result()
+        # `Lab.up` waits for these artifacts, and fetches them itself if this task fails.
+        portal.start_task_soon(fetch, late, ignore_progress)
         archive.ensure(cache_home() / "lab", builds.build_cache)
+        yield
+    if missing:
         builds.clean()
 
 

@@ -33,12 +33,22 @@ def required_artifacts(lab: LabSpec) -> list[tuple[str, str]]:
     ]
 
 
+def late_artifacts(lab: LabSpec) -> list[tuple[str, str]]:
+    """Return the etcd releases that are added to the running mirror instead of its image.
+
+    Only an upgrade needs them, so they can be built while the cluster starts.
+    """
+    targets = lab.etcd_targets if lab.layout == "kubeadm" else ()
+    return [("etcd", version) for version in targets if version != lab.versions["etcd"]]
+
+
 def build(cache: Path, fetch: Callable[[str, str], Artifact], lab: LabSpec, archive: Path) -> Path:
     """Return the image of the lab's mirror, building it if it is not cached.
 
     `fetch` returns the verified binaries of a component at a version. Raises `ArtifactError`.
     """
-    artifacts = {key: fetch(*key) for key in required_artifacts(lab)}
+    late = late_artifacts(lab)
+    artifacts = {key: fetch(*key) for key in required_artifacts(lab) if key not in late}
     makers = ("mirror.py", "packages.py", "registry.py", "../archive.py")
     inputs = [GOGC, PAUSE, *(image.code_key(Path(__file__).parent / name) for name in makers)]
     inputs += sorted(
