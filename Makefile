@@ -6,7 +6,7 @@ help:
 	@echo "make demo    create a real cluster, rehearse and run its upgrade, print the report (FROM=1.36 TO=1.37)"
 	@echo "make demo-gitops  upgrade dev and prod through pull requests, then roll back with a revert"
 	@echo "make test    run the static checks and the tests that need only Python"
-	@echo "make test-cluster  run the tests with real software and clusters (needs root and Go)"
+	@echo "make test-cluster  run the tests with real software and clusters (needs root)"
 	@echo "make test-extended SHARD=NAME  run one shard of the remaining tests, or list the shards"
 	@echo "make docs    build the documentation site in site/"
 	@echo "make dist    build the wheel and the sdist in dist/"

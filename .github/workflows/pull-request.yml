@@ -1,4 +1,4 @@
-# Runs `make test` on the oldest and the newest supported Python, and the tests of the
+# Runs `make test` on the oldest and the newest supported Python, `make demo`, and the tests of the
 # workstation's code on macOS. The other tests run host scripts, which require Linux.
 name: pull request
 on:
@@ -24,6 +24,17 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: make test
+  demo:
+    # This job has never run. Once it passes, remove the label here and in docs/project/lab.md.
+    name: make demo (untested)
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
+        with:
+          persist-credentials: false
+      - run: sudo rm -rf /usr/local/lib/android # a runner guarantees only 14 GB of disk space
+      - run: sudo make demo
   macos:
     runs-on: macos-latest
     timeout-minutes: 30

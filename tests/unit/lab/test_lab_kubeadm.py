@@ -188,3 +188,13 @@ def test_only_a_virtual_machine_uses_the_systemd_cgroup_driver(
     kubelet = patch is not None and yaml.safe_load(patch.content)["cgroupDriver"] == "systemd"
     containerd = b"SystemdCgroup = true" in files["/etc/containerd/config.toml"].content
     assert kubelet == containerd == (name == vm)
+
+
+def test_machine_inherits_neither_disks_nor_passwords_from_the_host(tmp_path: Path) -> None:
+    files = machine("cp-1", tmp_path)
+    assert files["/etc/fstab"].content == files["/etc/crypttab"].content == b""
+    assert {line.split(b":")[1] for line in files["/etc/shadow"].content.split()} == {b"*"}
+
+
+def test_cluster_boots_without_its_target_etcd() -> None:
+    assert mirror.late_artifacts(by_kubeadm(at_release("1.33.4"))) == [("etcd", "3.6.14")]

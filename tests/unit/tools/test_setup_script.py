@@ -65,7 +65,7 @@ def _functions(script: str, directory: Path) -> subprocess.CompletedProcess[str]
     text = text.replace("SAVED=/usr/sbin/", f"SAVED={directory}/")
     text = text.replace("UNITS=/etc/systemd/system", f"UNITS={directory}/units")
     script_path = directory / "setup"
-    script_path.write_text(f"{text}\n{script}\n")
+    script_path.write_text(f'{text}\ncache=$(dirname "$0")\n{script}\n')
     return subprocess.run(["bash", str(script_path)], capture_output=True, text=True, check=False)
 
 
@@ -122,3 +122,49 @@ def test_new_packages_are_announced_and_their_services_disabled(
     if afterward.startswith("kill"):
         _functions(f"{FAKE_APT}\nrestore_services", tmp_path)
     assert [link.name for link in enabled.iterdir()] == ["own.service"]
+
+
+def test_docker_engines_containerd_is_accepted(tmp_path: Path) -> None:
+    script = 'PACKAGES=(containerd runc socat); dpkg-query() { [ "$1" = -S ]; }; absent_packages'
+    assert _functions(script, tmp_path).stdout == "socat\n"
+
+
+@pytest.mark.parametrize(
+    ("version", "code"), [("1.9", 1), ("1.24.4", 1), ("1.26.0", 0), ("1.100.1", 0), ("", 1)]
+)
+def test_old_go_is_detected(tmp_path: Path, version: str, code: int) -> None:
+    script = f"go() {{ echo go version go{version} linux/amd64; }}; go_is_suitable"
+    assert _functions(script, tmp_path).returncode == code
+
+
+STOCK_HOST = """
+cd "$(dirname "$0")"
+cgroup=sys/fs/cgroup modules=lib/modules/$(uname -r) fs=ext4 kib=99000000 var=/ missing=()
+mkdir -p $cgroup $modules
+echo cpuset cpu io memory pids >$cgroup/cgroup.controllers
+echo 1 >$cgroup/cgroup.procs
+printf 'kernel/%s.ko.xz:\\n' overlay br_netfilter >$modules/modules.dep
+df() { echo $fs $kib; }
+stat() { case $3 in /var/*) echo $var ;; *) echo / ;; esac; }
+"""
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        ("", ""),
+        ("rm $cgroup/*; mkdir $cgroup/{cpu,cpuset,memory,pids}", ""),
+        ("sed -i /br_/d $modules/modules.dep", "module br_netfilter"),
+        ("rm -r $modules", "module overlay"),
+        ("sed -i s/memory// $cgroup/cgroup.controllers", "controller memory"),
+        ("touch $cgroup/cgroup.type", "cgroup delegation"),
+        ("var=/var", "without a separate /var"),
+        ("fs=overlay", "Set PAWL_LAB_ROOT"),
+        ("kib=4000000", "GiB needed"),
+    ],
+)
+def test_only_unsupported_hosts_are_refused(tmp_path: Path, change: str, reason: str) -> None:
+    script = f"{STOCK_HOST}{change}\ncheck_kernel .; check_file_systems; report_missing"
+    result = _functions(script, tmp_path)
+    assert result.returncode == (4 if reason else 0), result.stderr
+    assert reason in result.stderr
