@@ -23,9 +23,9 @@ install -D -m 600 "$work/key.pub" root/.ssh/authorized_keys
 chroot . usermod --lock root # as Debian's installer does if you choose sudo
 chroot . systemctl --quiet enable systemd-networkd
 chroot . systemctl --quiet mask timers.target
-mkdir -p root/pawl root/.cache
+mkdir -p root/pawl root/.cache/pawl
 tar -C "$checkout" -c Makefile pyproject.toml requirements.lock lab src tests/support tools | tar -C root/pawl -x
-[ ! -d "$work/cache" ] || mv "$work/cache" root/.cache/pawl
+[ ! -d "$work/cache" ] || mv "$work/cache/artifacts" root/.cache/pawl
 # Downloads use the test host's trusted CAs and name servers.
 cp /etc/ssl/certs/ca-certificates.crt etc/ssl/certs/
 printf '[global]\ncert = /etc/ssl/certs/ca-certificates.crt\n' >etc/pip.conf
