@@ -18,6 +18,7 @@ from lab.pki import Pki
 from lab.probe import APPLY, Prober, wait
 from lab.roles import control_plane, worker
 from lab.spec import LabSpec
+from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import WATCH_TERMINATION_SINCE
 from pawl.core.preflight.graceful_stop import DELAY, WATCHES
@@ -145,14 +146,23 @@ def first_boot(
     elif (config := kernel_config()) and config.is_relative_to("/boot"):
         files[str(config)] = File(config.read_bytes())  # machines lack a separate /boot partition
     if seed.lab.slow_host:
-        _adapt_to_slow_host(seed, documents)
+        _adapt_to_slow_host(seed, files, documents)
     files.text(_FILE, yaml.safe_dump_all(documents, sort_keys=False), 0o600)
     unit = _UNIT.format(runtime=runtime, waits=waits, kubeadm=kubeadm, verb=verb, file=_FILE)
     files.text("/etc/systemd/system/kubeadm.service", unit + then)
 
 
-def _adapt_to_slow_host(seed: Seed, documents: list[dict[str, Any]]) -> None:
-    """Extend kubeadm's timeouts, use faster keys than RSA, and disable leader election."""
+def _adapt_to_slow_host(seed: Seed, files: Files, documents: list[dict[str, Any]]) -> None:
+    """Extend kubeadm's timeouts, use faster keys than RSA, and disable leases and probes."""
+    documents[0]["patches"] = {"directory": vm_node.PATCHES}
+    for name in ("etcd", *CONTROL_PLANE):
+        container = {
+            "name": name,
+            **dict.fromkeys(("startupProbe", "livenessProbe", "readinessProbe")),
+        }
+        files.text(
+            f"{vm_node.PATCHES}/{name}.json", json.dumps({"spec": {"containers": [container]}})
+        )
     documents[0]["nodeRegistration"]["ignorePreflightErrors"].append("NumCPU")
     waits = ("controlPlaneComponentHealthCheck", "kubeletHealthCheck", "kubernetesAPICall")
     documents[0]["timeouts"] = dict.fromkeys(waits, "20m")

@@ -39,7 +39,8 @@ def accelerators(cpuinfo: str) -> list[str]:
     have a /dev/kvm, from the kvm_pvm module, on which Debian's kernel fails to boot.
     """
     kvm = ["-accel", "kvm"] if {"vmx", "svm"} & set(cpuinfo.split()) else []
-    return [*kvm, "-accel", "tcg"]
+    # The control plane's translated code fills the default cache of 1024 MiB.
+    return [*kvm, "-accel", "tcg,tb-size=2000"]
 
 
 def _tsc_khz(cpuinfo: str) -> int:

@@ -19,6 +19,12 @@ iptables -S INPUT; iptables -S FORWARD; ip netns; ls /sys/class/net
 sysctl fs.inotify kernel.pid_max kernel.panic vm.overcommit_memory
 find /sys/fs/cgroup /sys/module -maxdepth 1 -name pawl -o -name br_netfilter
 """
+LONG_TIME_SLICES = """
+cd /sys/kernel/debug/sched
+echo NO_WAKEUP_PREEMPTION >features
+for name in base_slice_ns min_granularity_ns; do [ ! -e $name ] || echo 30000000 >$name; done
+"""
+"""Reduces context switches, each of which flushes the emulator's address translations."""
 NODE_CHECKS = """
 set -e
 export KUBECONFIG=/etc/kubernetes/admin.conf
@@ -33,6 +39,7 @@ head -1 </dev/tcp/198.18.0.1/22
 
 
 def check_one_node_cluster(guest: Guest) -> None:
+    guest.run(LONG_TIME_SLICES)
     guest.run(small_lab.up_command(OLD))
     setting = "net.bridge.bridge-nf-call-iptables"
     assert guest.run(f"sysctl -n {setting}") == "0\n", "the host's bridges remain unfiltered"
