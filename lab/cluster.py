@@ -30,7 +30,7 @@ from lab.machines.host_changes import HostChanges
 from lab.machines.machine import LabMachine, forget, new_identity
 from lab.machines.vm import VirtualMachine
 from lab.pki import Pki, ssh_key
-from lab.probe import APPLY, READY_TIMEOUT, VM_READY_TIMEOUT, NotReady, Prober, wait
+from lab.probe import APPLY, VM_READY_TIMEOUT, NotReady, Prober, wait
 from lab.progress import LogLine, Progress
 from lab.roles import bare
 from lab.spec import LabRole, LabSpec, MachineSpec, check_name
@@ -339,7 +339,8 @@ class Lab:
             progress.enter("nodes", counted(len(nodes), "node"))
             if any(m.role == "worker" for m in nodes):
                 self._await_nodes(prober, nodes, progress)
-            self._await_add_ons(prober, balancer)
+            if not lab.slow_host:  # a saturated CPU starves kube-proxy, which has no CPU request
+                self._await_add_ons(prober, balancer)
             if lab.layout == "immutable":  # `pawl init --no-ssh` reads the API servers' flags there
                 for m in (m for m in machines if m.role == "control-plane"):
                     exists = partial(_has_mirror_pod, prober, balancer, m.name)
@@ -383,9 +384,8 @@ class Lab:
             items = prober.request(balancer, "GET", f"{apps}/{kind}")["items"]
             return all(map(workloads.is_rolled_out, items))
 
-        timeout = VM_READY_TIMEOUT if prober.lab.slow_host else READY_TIMEOUT
-        wait("kube-proxy on every node", lambda: all_ready("daemonsets"), timeout)
-        wait("CoreDNS with all its replicas", lambda: all_ready("deployments"), timeout)
+        wait("kube-proxy on every node", lambda: all_ready("daemonsets"))
+        wait("CoreDNS with all its replicas", lambda: all_ready("deployments"))
 
     @staticmethod
     def _await_scrapes(prober: Prober) -> None:

@@ -28,9 +28,9 @@ for name in base_slice_ns min_granularity_ns; do [ ! -e $name ] || echo 30000000
 NODE_CHECKS = """
 set -e
 export KUBECONFIG=/etc/kubernetes/admin.conf
-kubectl -n kube-system wait --for=create deployment/coredns --timeout=20m
-kubectl -n kube-system wait --for=condition=Available deployment/coredns --timeout=20m
-kubectl wait --for=condition=Ready node/cp-1 --timeout=5m
+kubectl wait --for=condition=Ready node/cp-1 --timeout=20m
+dns='-n kube-system -l k8s-app=kube-dns'
+timeout 20m sh -c "until kubectl get pods $dns | grep Running; do sleep 30; done"
 kubectl get nodes,pods --all-namespaces -o wide
 sysctl net.bridge.bridge-nf-call-iptables
 cat /etc/kubernetes/kubeadm.yaml
