@@ -1,9 +1,6 @@
-"""Runs the snapshot restore script from `pawl rollback`, unmodified, on real machines."""
+"""Restores a snapshot with `pawl rollback` on real machines."""
 
 from __future__ import annotations
-
-import subprocess
-from pathlib import Path
 
 from support.lab.fault_injection import Cluster, eventually
 from support.versions import NEW, NEW_MINOR, OLD, OLD_MINOR
@@ -17,9 +14,7 @@ def api_server(cluster: Cluster) -> tuple[str, str]:
     return server["version"], server["emulation_version"]
 
 
-def test_snapshot_restore_rolls_back_a_finalized_control_plane(
-    etcd_cluster: Cluster, tmp_path: Path
-) -> None:
+def test_snapshot_restore_rolls_back_a_finalized_control_plane(etcd_cluster: Cluster) -> None:
     cluster = etcd_cluster
     cluster.etcdctl("etcd-1", "put", KEY, "before")
     pawl = cluster.operator()
@@ -37,16 +32,12 @@ def test_snapshot_restore_rolls_back_a_finalized_control_plane(
         assert api_server(cluster) == (NEW, NEW_MINOR)
     refused = pawl.ended("rollback", run, "--yes", "--no-probe")
     assert refused.returncode == 2, refused
-    assert f" {run} --to-step {backup} > restore.sh" in refused.stderr
+    assert f" {run} --to-step {backup} --yes --allow-data-loss" in refused.stderr
 
-    script = tmp_path / "restore.sh"
-    script.write_text(pawl("rollback", run, "--to-step", backup))
-    for options in ([], ["--finish"]):  # The script is idempotent.
-        done = subprocess.run(["sh", script, *options], capture_output=True, text=True, check=False)
-        assert done.returncode == 0, f"{script.read_text()}\n{done.stdout}{done.stderr}"
-        eventually("the old API server serves", lambda: api_server(cluster) == (OLD, OLD_MINOR))
-        assert cluster.etcdctl("etcd-2", "get", KEY, "--print-value-only") == "before"
-    assert "verified at revision" in done.stdout
+    output = pawl("rollback", run, "--to-step", backup, "--yes", "--allow-data-loss")
+    assert "Restored and verified" in output
+    eventually("the old API server serves", lambda: api_server(cluster) == (OLD, OLD_MINOR))
+    assert cluster.etcdctl("etcd-2", "get", KEY, "--print-value-only") == "before"
 
     saved = pawl.json("etcd", "snapshot")
     cluster.etcdctl("etcd-1", "put", KEY, "after the manual snapshot")

@@ -13,7 +13,6 @@ from pawl.core.adapters.hosts.api_workers import api_workers, identity_mismatch
 from pawl.core.adapters.kube.reader import hosts_of
 from pawl.core.adapters.observer.live import LiveObserver
 from pawl.core.model.errors import Unreachable
-from pawl.core.model.events import Backup, BackupRecord
 from pawl.core.model.facts.cluster import ClusterState, Host, Installed, Node
 from pawl.core.model.findings import Severity
 from pawl.core.model.kube.api_objects import NodePart
@@ -21,7 +20,6 @@ from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import ApiWorker, HostConfig, WorkersConfig
-from pawl.core.planning.rollback import restore
 from pawl.core.preflight import checks
 from pawl.core.verify.checks.monitor import with_addresses
 from pawl.simulator.virtual import VirtualClock, run_virtual
@@ -164,18 +162,3 @@ def test_address_that_fails_verification_is_neither_trusted_nor_silenced() -> No
     state = run_virtual(observe())
     assert [host.trusted_address for host in state.hosts] == ["10.0.0.1", "10.0.1.1", ""]
     assert with_addresses(state, {"a", "b"}) == {"a", "b", "10.0.1.1"}
-
-
-def test_restore_script_uses_only_verified_addresses() -> None:
-    listed = cluster()
-    failed = Host(name="failed", address="192.0.2.66", verified_address="")
-    aliased = replace(failed, name="aliased", verified_address="alias", reachable=True)
-    nodes = tuple(Node(name=name) for name in ("failed", "aliased", "no-host"))
-    state = replace(listed, hosts=(*listed.hosts, failed, aliased), nodes=nodes)
-    backup = Backup(
-        step="", path="/b", sha256="0", size=1, revision=1, etcd="3.5.33", verification=""
-    )
-    script = restore.script(state, config(listed), BackupRecord(run="r", at=0.0, backup=backup), {})
-    assert "192.0.2.66" not in script
-    assert "alias '" in script
-    assert all(f"Restart kubelet on {name} yourself" in script for name in ("failed", "no-host"))

@@ -99,7 +99,7 @@ async def test_snapshot_remains_available_if_the_old_binary_fails(kubeadm: bool)
 
     found = await find_rollback_options(cluster.session(), RUN)
     snapshot = found.paths[-1]
-    assert (await prepare_rollback(found, cluster.session(), snapshot.to_step)).commands
+    assert (await prepare_rollback(found, cluster.session(), snapshot.to_step)).versions
     cluster.world.never_ready.clear()
     assert await follow_rollback_path(cluster, found, snapshot) == before
 

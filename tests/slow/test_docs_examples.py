@@ -109,8 +109,6 @@ def test_documented_commands_print_the_documented_output(section: str, tmp_path:
         transcript += f"$ {command}\n{result.text}\n"
         assert result.exit_code == example.exit_code, transcript
         assert missing_output(example.output, result.text) is None, transcript
-    for script in directory.glob("*.sh"):
-        assert script.read_text().startswith("#!/bin/sh\n# Restores the etcd snapshot")
 
 
 @pytest.mark.parametrize(

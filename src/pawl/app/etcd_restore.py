@@ -8,6 +8,7 @@ would not, because etcd deletes the keys of expired leases as soon as it runs.
 from __future__ import annotations
 
 import asyncio
+import shlex
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
 from itertools import product
@@ -19,6 +20,7 @@ from msgspec.structs import replace
 
 from pawl.app import etcd_data
 from pawl.app.etcd_data import SnapshotInfo
+from pawl.app.execution import abort_upgrade_run
 from pawl.app.session.apis import MISSING_ETCD
 from pawl.core.adapters.files import write_atomic
 from pawl.core.engine.fence import Fence
@@ -34,6 +36,7 @@ from pawl.core.planning.api_server_stops import API_SERVER
 from pawl.core.planning.rollback import manual_restore
 from pawl.core.planning.rollback import restore as restore_procedure
 from pawl.core.planning.rollback.restore import Command, Restore, RestoreStep
+from pawl.core.planning.rollback.steps import RestoredVersions
 from pawl.core.ports.etcd import MemberRevision, Snapshot
 from pawl.core.ports.lock import LockRecord
 from pawl.core.preflight.etcd import snapshot_tools
@@ -57,12 +60,18 @@ class Attempt(msgspec.Struct, frozen=True, kw_only=True):
         warnings: Warnings about the restored revision.
         verified: Whether etcd passed the verification, after which clients may have written to it.
         previous_data: See `RestoreResult`.
+        versions: The binaries that a rollback selects, as (component, host, version).
     """
 
     restore: Restore
     warnings: tuple[str, ...]
     verified: bool = False
     previous_data: dict[str, list[str]] = {}
+    versions: tuple[tuple[str, str, str], ...] = ()
+
+    @property
+    def selected(self) -> RestoredVersions:
+        return {(component, host): version for component, host, version in self.versions}
 
 
 class PreparedRestore(msgspec.Struct, frozen=True, kw_only=True):
@@ -129,6 +138,7 @@ async def prepare(
     *,
     finish: bool = False,
     other_cluster: bool = False,
+    versions: RestoredVersions | None = None,
 ) -> PreparedRestore:
     """Check the etcd snapshot and the hosts, and return a description of the restore to perform.
     This function changes nothing.
@@ -136,6 +146,8 @@ async def prepare(
     Args:
         finish: Only perform the restarts that remain from an interrupted restore.
         other_cluster: Accept a snapshot of another cluster.
+        versions: The binaries to select for a rollback. By default, they are those of an
+            interrupted restore of this snapshot, or else the current ones.
 
     Raises:
         Refused: The snapshot is damaged, too new or from another cluster, a required host is
@@ -161,7 +173,11 @@ async def prepare(
             pending and pending.verified and pending.restore.sha256 == snapshot.sha256
         )
         if not finish:
-            attempt = await _new_attempt(session, state, snapshot, pending, other_cluster)
+            if versions is None and pending and pending.restore.sha256 == snapshot.sha256:
+                versions = pending.selected
+            attempt = await _new_attempt(
+                session, state, snapshot, pending, other_cluster, versions or {}
+            )
             return PreparedRestore(
                 snapshot=snapshot, state=state, attempt=attempt, can_finish=can_finish
             )
@@ -181,13 +197,14 @@ async def _new_attempt(
     snapshot: SnapshotInfo,
     pending: Attempt | None,
     other_cluster: bool,
+    versions: RestoredVersions,
 ) -> Attempt:
     """Check the snapshot's origin and version, and choose the members and the revision."""
     config = session.config
     members = restore_procedure.members_of(
         state, config, pending.restore.members if pending else ()
     )
-    oldest = min(_version(state, m.host) for m in members)
+    oldest = min(_version(state, m.host, versions) for m in members)
     for stored in session.journal.find(BackupRecord):
         if stored.backup.sha256 == snapshot.sha256:
             _require_compatible(stored.backup.etcd, oldest)
@@ -218,7 +235,9 @@ async def _new_attempt(
         members=members,
     )
     return Attempt(
-        restore=restore, warnings=tuple(warnings or (pending.warnings if pending else ()))
+        restore=restore,
+        warnings=tuple(warnings or (pending.warnings if pending else ())),
+        versions=tuple((c, host, v) for (c, host), v in versions.items() if state.host(host)),
     )
 
 
@@ -249,7 +268,9 @@ async def run(session: Session, prepared: PreparedRestore, report: Report) -> Re
     """
     state, attempt, database = prepared.state, prepared.attempt, prepared.snapshot.database
     restore, warnings = attempt.restore, list(attempt.warnings)
-    steps = restore_procedure.restore_steps(state, {}, [m.host for m in restore.members])
+    steps = restore_procedure.restore_steps(
+        state, attempt.selected, [m.host for m in restore.members]
+    )
     split = [order.operation for order in steps].index("verify")
     serving = {(s.host, API_SERVER) for s in state.api_servers if s.ready and attempt.verified}
     async with _exclusive(session, state, report) as guard:
@@ -264,10 +285,13 @@ async def run(session: Session, prepared: PreparedRestore, report: Report) -> Re
                 if order.component in WORKER:
                     warnings.append(f"Restart {order.component} on {order.host} yourself: {error}")
                     return ""
-                retry = "with --finish" if attempt.verified else "again"
+                retry = f"the same command {'with --finish' if attempt.verified else 'again'}"
+                if attempt.versions and _pending(session):  # `pawl rollback` needs the API.
+                    file = shlex.quote(str(prepared.snapshot.file))
+                    retry = f"`pawl etcd restore {file}{' --finish' * attempt.verified}`"
                 raise StepFailed(
                     f"{message} failed: {error}\nFix the cause, or remove the host from pawl.yaml "
-                    f"if it is permanently gone. Then run the same command {retry}."
+                    f"if it is permanently gone. Then run {retry}."
                 ) from error
 
         if not attempt.verified:
@@ -300,6 +324,26 @@ async def run(session: Session, prepared: PreparedRestore, report: Report) -> Re
     )
 
 
+async def roll_back(
+    session: Session, record: BackupRecord, versions: RestoredVersions, report: Report, *, by: str
+) -> RestoreResult:
+    """Abort the run that took a snapshot, and restore that snapshot with the binaries `versions`.
+
+    Raises the errors of `prepare` and `run`, and `Refused` if the file has changed.
+    """
+    file = Path(record.backup.path)
+    prepared = await prepare(session, file, report, versions=versions)
+    if prepared.snapshot.sha256 != record.backup.sha256:
+        raise Refused(
+            [f"{file} is not the snapshot that run {record.run} took. Restore the original file."]
+        )
+    abort_upgrade_run(session, record.run, by)
+    report(
+        f"If pawl stops after the outage has begun, run: pawl etcd restore {shlex.quote(str(file))}"
+    )
+    return await run(session, prepared, report)
+
+
 async def _replace_data(
     session: Session,
     prepared: PreparedRestore,
@@ -316,7 +360,9 @@ async def _replace_data(
             output = await perform(order)
             if order.operation == "prepare":
                 status = _parse_status(order.host, output)
-                _require_compatible(status.version, _version(prepared.state, order.host))
+                _require_compatible(
+                    status.version, _version(prepared.state, order.host, prepared.attempt.selected)
+                )
             elif order.operation == "activate":
                 previous_data[order.host] = [single_line(line) for line in output.splitlines()]
     except PawlError:
@@ -386,11 +432,7 @@ async def _revisions(session: Session) -> dict[str, MemberRevision | str]:
 async def _perform(session: Session, prepared: PreparedRestore, order: RestoreStep) -> str:
     """Run the commands of one step of an etcd restore on its host, and return the output of the
     last command."""
-    tools = (
-        await _find_tools(session, prepared.state, order.host)
-        if order.operation == "prepare"
-        else ""
-    )
+    tools = await _find_tools(session, prepared, order.host) if order.operation == "prepare" else ""
     output, restore = "", prepared.attempt.restore
     for command in restore_procedure.commands(order, restore, session.config, tools):
         output = await _execute(session, order.host, command, prepared.snapshot.file)
@@ -407,10 +449,11 @@ async def _execute(session: Session, host: str, command: Command, file: Path) ->
     return result.out
 
 
-async def _find_tools(session: Session, state: ClusterState, host: str) -> str:
+async def _find_tools(session: Session, prepared: PreparedRestore, host: str) -> str:
     """Return a directory on the host that contains the tool for restoring an etcd snapshot. Upload
     etcdutl if the host has no such tool for its etcd version."""
-    layout, version = session.config.layout, _version(state, host)
+    layout, state = session.config.layout, prepared.state
+    version = _version(state, host, prepared.attempt.selected)
     directories = (f"{layout.root}/etcd/{version}", "/usr/local/bin", "/usr/bin")
     for name, directory in product(snapshot_tools(version), directories):
         with suppress(StepFailed):
@@ -481,12 +524,13 @@ async def _progress(message: str, report: Report) -> AsyncIterator[None]:
         task.cancel()
 
 
-def _version(state: ClusterState, host: str) -> Version:
+def _version(state: ClusterState, host: str, selected: RestoredVersions) -> Version:
     """Return the etcd version that the host will run the next time that etcd starts."""
     installed, member = state.installed(host, "etcd"), state.member(host)
     try:
         return Version.parse(
-            installed.selected_version
+            selected.get(("etcd", host))
+            or installed.selected_version
             or installed.running_version
             or (member and member.version)
             or ""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 
 import msgspec
@@ -21,7 +20,7 @@ from pawl.core.model.run_state import RunState
 from pawl.core.model.similar_findings import merge_unread
 from pawl.core.planning.rollback import manual_restore, restore
 from pawl.core.planning.rollback.paths import RollbackOption, available_rollbacks
-from pawl.core.planning.rollback.steps import plan_before_restore, plan_rollback
+from pawl.core.planning.rollback.steps import RestoredVersions, plan_before_restore, plan_rollback
 from pawl.core.preflight import interrupted
 from pawl.core.preflight.excluded_workers import exclude
 
@@ -44,16 +43,19 @@ class RollbackOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RollbackProcedure(msgspec.Struct, frozen=True, kw_only=True):
-    """The procedure for a rollback path: either a plan or a script that restores an etcd snapshot.
+    """The procedure for a rollback path: either a plan or the restore of an etcd snapshot.
 
     If `restore_follows` is true, the plan only prepares a restore. Requesting the same path after
-    the plan has run returns the script.
+    the plan has run returns `snapshot`, with either the `versions` to select or, without SSH
+    access, the `manual_steps`.
     """
 
     option: RollbackOption
     plan: Plan | None = None
     restore_follows: bool = False
-    commands: str = ""
+    snapshot: BackupRecord | None = None
+    versions: RestoredVersions = {}
+    manual_steps: tuple[str, ...] = ()
 
 
 async def find_rollback_options(session: ClusterPorts, run: str) -> RollbackOptions:
@@ -143,23 +145,12 @@ async def prepare_rollback(
             preparation, state, session.artifacts, session.runtime
         )
         return RollbackProcedure(option=selected, plan=preparation, restore_follows=True)
+    if not manual_restore.is_required(state):
+        return RollbackProcedure(option=selected, snapshot=snapshot, versions=versions)
     hosts = [m.host for m in state.members]
     revision = await served_revision(session.etcd, hosts) if hosts else None
-    if manual_restore.is_required(state):
-        commands = manual_restore.script(state, snapshot.backup, revision)
-        return RollbackProcedure(option=selected, commands=commands)
-    verifier = (
-        sys.executable,
-        "-m",
-        "pawl",
-        "etcd",
-        "verify",
-        f"--config={session.path.absolute()}",
-    )
-    return RollbackProcedure(
-        option=selected,
-        commands=restore.script(state, config, snapshot, versions, verifier, revision),
-    )
+    steps = manual_restore.procedure(state, snapshot.backup, revision)
+    return RollbackProcedure(option=selected, snapshot=snapshot, manual_steps=tuple(steps))
 
 
 async def plan_node_rollback(options: RollbackOptions, session: ClusterPorts) -> Plan:

@@ -25,10 +25,11 @@ from pathlib import Path
 import anyio
 import pytest
 import yaml
+from msgspec.structs import replace
 
-from pawl.app.etcd_restore import Attempt, prepare
+from pawl.app.etcd_restore import Attempt, prepare, roll_back
 from pawl.app.wiring import open_session
-from pawl.core.model.errors import Refused
+from pawl.core.model.errors import Refused, StepFailed
 from pawl.core.model.events import Backup, BackupRecord
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.planning.rollback import restore
@@ -248,7 +249,7 @@ def rig(tmp_path: Path) -> Iterator[Rig]:
         pytest.param(OLDEST, OLD, "etcdctl", marks=pytest.mark.conda),
     ],
 )
-def test_rollback_script_restores_data_and_binary_and_verifies_them(
+def test_rollback_restores_data_and_binary_and_verifies_them(
     rig: Rig, old: str, new: str, missing: str
 ) -> None:
     snapshot = rig.at / "a snapshot.db"
@@ -269,31 +270,27 @@ def test_rollback_script_restores_data_and_binary_and_verifies_them(
         verification="",
     )
 
-    async def generate() -> str:
+    async def rollback(backup: Backup) -> None:
         async with open_session(rig.config) as session:
-            created, versions = (
-                BackupRecord(run="r", at=0.0, backup=backup),
-                {("etcd", h): old for h in HOSTS},
-            )
-            state = await session.observe()
-            return restore.script(state, session.config, created, versions, rig.argv("verify"))
+            record = BackupRecord(run="r", at=0.0, backup=backup)
+            await roll_back(session, record, {("etcd", h): old for h in HOSTS}, print, by="ana")
 
-    script = rig.at / "restore.sh"
-    script.write_text(anyio.run(generate))
-    for options in ([], ["--finish"]):  # the second run changes no data
-        result = subprocess.run(
-            ["sh", script, *options], capture_output=True, text=True, check=False
-        )
-        assert result.returncode == 0, f"{result.stdout}{result.stderr}"
-        assert result.stdout.count("verified at revision") == len(HOSTS)
-        assert rig.values() == {"then"}
-        status = rig.etcdctl("endpoint", "status", "-w", "json")
-        assert status.count(f'"version":"{old}"') == len(HOSTS)
-        if not rig.etcdctl("get", "later"):
-            rig.etcdctl("put", "later", "written after the restore")
-    assert json.loads(rig.etcdctl("get", "later", "-w", "json"))["kvs"][0]["version"] == 1
-    result = subprocess.run(["sh", script], capture_output=True, text=True, check=False)
-    assert (result.returncode, "has already replaced" in result.stderr) == (1, True)
+    revision = rig.revision()
+    if missing:
+        anyio.run(rollback, backup)
+    else:  # `pawl etcd restore` completes an interrupted rollback.
+        with pytest.raises(Refused, match="is not the snapshot that run r took"):
+            anyio.run(rollback, replace(backup, sha256="0"))
+        with (
+            rig.failing(HOSTS["etcd-3"], "stop"),
+            pytest.raises(StepFailed, match="`pawl etcd restore "),
+        ):
+            anyio.run(rollback, backup)
+        rig.pawl("restore", str(snapshot), "--yes")
+    assert rig.values() == {"then"}
+    assert (rig.revision() > revision) == (old != OLDEST)  # 3.4.16 cannot raise the revision.
+    status = rig.etcdctl("endpoint", "status", "-w", "json")
+    assert status.count(f'"version":"{old}"') == len(HOSTS)
     kept, member = sorted(p.name for p in (rig.at / "data/etcd-1").iterdir())
     assert member == "member"
     assert list((rig.at / f"wal.{kept}").glob("*.wal"))

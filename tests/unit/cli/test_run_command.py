@@ -24,7 +24,7 @@ from pawl.app.rollback import RollbackSelection
 from pawl.app.rollback_paths import RollbackProcedure
 from pawl.app.selection import select_run
 from pawl.cli import exit_codes
-from pawl.cli.commands.rollback import _print_restore_script
+from pawl.cli.commands.rollback import _describe_restore
 from pawl.cli.commands.run import print_dry_run
 from pawl.cli.identity import current_operator, current_user
 from pawl.cli.main import exit_code as code_of
@@ -39,6 +39,8 @@ from pawl.core.model.errors import Fenced, PawlError, Refused
 from pawl.core.model.events import (
     Aborted,
     Approved,
+    Backup,
+    BackupRecord,
     Paused,
     RegressionsFound,
     Resumed,
@@ -286,23 +288,28 @@ def test_second_rollback_does_not_go_forward_again(workspace: Workspace, outcome
     assert ("pawl run run-1-rollback" in err) == (outcome == "failed")
 
 
-def test_restore_script_is_not_printed_as_json_output(
+def test_snapshot_restore_is_described_and_needs_its_own_consent(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """Regression test: `-o json` printed a shell script for a snapshot-only rollback."""
+    backup = Backup(step="", path="/b", sha256="0", size=1, revision=1, etcd="", verification="")
     option = RollbackOption(
         path=RollbackPath(name="snapshot", description="Put it back."), to_step="etcd/backup"
     )
     found = RollbackSelection(
         run="run-1",
         state=cluster(),
-        selected=RollbackProcedure(option=option, commands="#!/bin/sh\nreboot"),
+        selected=RollbackProcedure(
+            option=option, snapshot=BackupRecord(run="run-1", at=0.0, backup=backup)
+        ),
         alternatives=(),
     )
-    assert _print_restore_script(found, "table", yes=False) == 0
-    assert capsys.readouterr().out == "#!/bin/sh\nreboot\n"
-    with pytest.raises(Refused, match=r"pawl rollback run-1 --to-step etcd/backup > restore\.sh"):
-        _print_restore_script(found, "json", yes=False)
+    command = "pawl rollback run-1 --to-step etcd/backup --yes --allow-data-loss"
+    assert _describe_restore(found, "table", yes=False) == 0
+    assert command in capsys.readouterr().out
+    with pytest.raises(Refused, match=command):
+        _describe_restore(found, "json", yes=False)
+    with pytest.raises(Refused, match=command):
+        _describe_restore(found, "table", yes=True)
     assert capsys.readouterr().out == ""
 
 

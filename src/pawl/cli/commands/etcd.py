@@ -67,7 +67,8 @@ def restore(
     while etcd or the API is down. If the restore is interrupted, run the same command again to
     start over.
 
-    A restore does not change the version of any component. To undo an upgrade, use `pawl rollback`.
+    To undo an upgrade, use `pawl rollback`. This command changes no component's version, unless it
+    repeats the interrupted restore of a rollback.
 
     Without SSH access, the command changes nothing and prints the manual procedure.
 
@@ -114,6 +115,11 @@ def restore(
     except etcd_restore.ManualRestore as manual:
         _report(f"Restore the snapshot manually. {manual.procedure}")
         raise
+    return print_restore(result, output, finish=finish)
+
+
+def print_restore(result: RestoreResult, output: Output, *, finish: bool = False) -> int:
+    """Print the result of a restore, and return the exit code."""
     if output != "table":
         print(tabular.document(result, output), end="")
     else:
@@ -133,7 +139,7 @@ async def verify(
 ) -> int:
     """Wait until every etcd member serves a restored revision.
 
-    `pawl etcd restore` and the script that `pawl rollback` prints both run this check.
+    Use it after a manual restore. `pawl etcd restore` and `pawl rollback` include this check.
 
     For example:
 
@@ -169,6 +175,8 @@ def _summarize(prepared: PreparedRestore) -> None:
     _report(f"The restore replaces the data of cluster {prepared.state.cluster}:")
     for member in prepared.attempt.restore.members:
         _report(f"  {member.host}: {member.member_dir} {member.wal_dir}".rstrip())
+    for component, host, version in prepared.attempt.versions:
+        _report(f"  {host}: the interrupted rollback selects {component} {version}")
     _report("All writes since the snapshot are lost, and the API is down during the restore.")
     if prepared.can_finish:
         _report(

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import sys
+import time
 from typing import Annotated
 
 from cyclopts import Parameter
 
-from pawl.app import wiring
+from pawl.app import etcd_restore, wiring
 from pawl.app.rollback import (
     RollbackSelection,
     describe_rollback_paths,
     find_rollback,
     run_rollback,
 )
+from pawl.cli.commands.etcd import print_restore
 from pawl.cli.identity import current_operator
 from pawl.cli.options import OUTPUT, ConfigFile, ProgressFormat
 from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
@@ -21,6 +23,7 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, encode
 from pawl.core.planning import render
+from pawl.core.planning.rollback import manual_restore
 
 
 async def rollback(
@@ -29,6 +32,7 @@ async def rollback(
     *,
     to_step: str = "",
     yes: Annotated[bool, Parameter(name=["--yes", "-y"], negative=())] = False,
+    allow_data_loss: Annotated[bool, Parameter(negative=())] = False,
     probe: bool = True,
     output: Annotated[ProgressFormat, OUTPUT] = "table",
     config: ConfigFile = None,
@@ -40,15 +44,15 @@ async def rollback(
     plan that you can approve and run like any other plan. Pass -o json to print that plan. If the
     run is in progress, run `pawl runs pause` first.
 
-    If the rollback requires an etcd snapshot, the restore commands are printed as a script. pawl
-    does not run the script, because all writes since the snapshot would be lost.
+    If the rollback requires an etcd snapshot, pawl restores it as `pawl etcd restore` does. All
+    writes since the snapshot are lost, so this also requires --allow-data-loss.
 
     For example:
 
         pawl rollback                    # show the rollback for the latest run
         pawl rollback --yes              # run it
         pawl rollback --to-step preflight --yes    # undo all steps after it
-        pawl rollback --to-step STEP > restore.sh  # STEP took the snapshot
+        pawl rollback --to-step STEP --yes --allow-data-loss
 
     Parameters
     ----------
@@ -58,6 +62,8 @@ async def rollback(
         Keep this step and all earlier ones. Defaults to the last step before the latest phase.
     yes
         Approve the rollback as the current user and run it now.
+    allow_data_loss
+        With --yes, restore an etcd snapshot if the rollback requires that.
     probe
         Measure the user impact, as in `pawl run`.
     """
@@ -65,14 +71,23 @@ async def rollback(
         selection = await find_rollback(session, run, to_step)
         procedure, rollback_plan = selection.selected, selection.selected.plan
         if rollback_plan is None:
-            return _print_restore_script(selection, output, yes=yes)
+            if not (yes and allow_data_loss and procedure.snapshot) or procedure.manual_steps:
+                return _describe_restore(selection, output, yes=yes)
+            restored = await etcd_restore.roll_back(
+                session,
+                procedure.snapshot,
+                procedure.versions,
+                _print_stderr,
+                by=current_operator(),
+            )
+            return print_restore(restored, "json" if output == "json" else "table")
         if output != "json":
             _print_preview(rollback_plan, selection.state)
         elif not yes:
             print(encode(rollback_plan).decode().rstrip())
         if procedure.restore_follows:
             command = f"pawl rollback {selection.run} --to-step {procedure.option.to_step}"
-            _print_stderr(f"Afterward, restore the snapshot. To print the commands: {command}")
+            _print_stderr(f"Afterward, restore the snapshot. To review the restore: {command}")
         if not yes:
             for line in describe_rollback_paths(selection.alternatives, selection.run):
                 _print_stderr(line)
@@ -104,25 +119,29 @@ def _print_preview(plan: Plan, state: ClusterState) -> None:
     print(*lines, sep="\n", flush=True)  # must precede the alternatives on standard error
 
 
-def _print_restore_script(
-    selection: RollbackSelection, output: ProgressFormat, *, yes: bool
-) -> int:
-    """Print the script that restores an etcd snapshot.
+def _describe_restore(selection: RollbackSelection, output: ProgressFormat, *, yes: bool) -> int:
+    """Print the snapshot restore that a rollback requires, and how to perform it.
 
-    Raises `Refused` with --yes or JSON output, because an operator must review the script first.
+    Raises `Refused` with --yes, because nothing was restored, and with JSON output, because a
+    restore has no plan.
     """
-    path = selection.selected.option
+    procedure, snapshot = selection.selected, selection.selected.snapshot
+    assert snapshot is not None
+    taken = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(snapshot.at))
+    lines = [
+        f"This rollback restores the etcd snapshot of {taken}. {procedure.option.path.description}"
+    ]
+    if procedure.manual_steps:
+        lines += [manual_restore.REASON, *procedure.manual_steps]
+    else:
+        lines += [f"  {host}: {name} {v}" for (name, host), v in procedure.versions.items()]
+        command = f"pawl rollback {selection.run} --to-step {procedure.option.to_step}"
+        lines += [f"To restore it and lose all later writes: {command} --yes --allow-data-loss"]
     if yes or output == "json":
         raise Refused(
-            [
-                "this rollback requires a snapshot restore, which pawl does not run automatically. "
-                f"{path.path.description}",
-                f"review the commands, then run them: pawl rollback {selection.run} --to-step "
-                f"{path.to_step} > restore.sh",
-                *describe_rollback_paths(selection.alternatives, selection.run),
-            ]
+            ["\n".join(lines), *describe_rollback_paths(selection.alternatives, selection.run)]
         )
-    print(selection.selected.commands.rstrip())
+    print(*lines, sep="\n")
     for line in describe_rollback_paths(selection.alternatives, selection.run):
         _print_stderr(line)
     return 0

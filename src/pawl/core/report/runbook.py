@@ -59,7 +59,7 @@ def render_runbook(plan: Plan, find_owner: OwnerLookup, kubectl: Minor | None) -
     blocks += [
         "## Rollback",
         "Pause the run, review the available rollback paths, and run the nearest one. If a path "
-        "requires an etcd restore, `pawl rollback` prints the commands instead of running them.",
+        "requires an etcd restore, `pawl rollback` also needs `--allow-data-loss`.",
         _shell("pawl runs pause", "pawl rollback", "pawl rollback --yes"),
         "## After the run",
         "Attach the report to the change ticket.",

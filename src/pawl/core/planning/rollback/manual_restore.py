@@ -76,10 +76,3 @@ def procedure(state: ClusterState, backup: Backup, current_revision: int | None)
         *revision_warnings(bump, backup.revision, current_revision),
     ]
     return [single_line(line) for line in lines]
-
-
-def script(state: ClusterState, backup: Backup, current_revision: int | None) -> str:
-    """Return the procedure as the comments of a shell script that fails if it is run."""
-    comments = (f"# {line}" for line in procedure(state, backup, current_revision))
-    message = shlex.quote(f"{REASON} Follow the steps in this file.")
-    return "\n".join(["#!/bin/sh", *comments, f"echo {message} >&2", "exit 2", ""])

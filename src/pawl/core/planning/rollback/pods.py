@@ -13,8 +13,7 @@ from pawl.core.model.settings.layout import RESTORE_MANIFESTS, LayoutConfig
 
 
 def _one_line(name: str) -> str:
-    """Read a shell script that ships with this package and join it into one line, because operators
-    read and copy the resulting commands."""
+    """Read a shell script that ships with this package and join it into one line."""
     text = resources.files("pawl.core.planning.rollback").joinpath(name).read_text("utf-8")
     lines = [line.strip() for line in text.splitlines() if not line.lstrip().startswith("#")]
     continued = ("{", "then", "else", "do", "&&", "||")

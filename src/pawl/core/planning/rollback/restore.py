@@ -1,6 +1,6 @@
 """The procedure that restores an etcd snapshot on every member.
 
-`pawl etcd restore` runs these commands, and `pawl rollback` prints them as a script:
+`pawl etcd restore` and `pawl rollback` run these commands:
 
     prepare   restore the snapshot next to each member's data, while the cluster still runs
     stop      stop the controllers that are systemd units, the API servers, and then etcd
@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import hashlib
 import posixpath
-import shlex
 import time
 from collections.abc import Iterator, Sequence
 from importlib import resources
@@ -32,9 +31,7 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.events import BackupRecord
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
-from pawl.core.model.settings import openssh
 from pawl.core.model.settings.config import Config
-from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning.api_server_stops import API_SERVER
 from pawl.core.planning.rollback import pods
@@ -316,7 +313,7 @@ def commands(
     """Yield the commands to run on a host for one step of an etcd snapshot restore. The "verify"
     step has none, because it runs on the operator's workstation.
 
-    `tools` is the host's directory with etcdutl; by default that of the staged `order.version`.
+    `tools` is the host's directory with etcdutl, which the "prepare" step needs.
     """
     layout = config.layout
     root = f"{layout.root}/{order.component}"
@@ -346,7 +343,7 @@ def commands(
             yield member_command("reserve", member, restore, str(restore.size))
             upload = f"{member.member_dir.rpartition('/')[0]}/pawl-{restore.stamp}.db"
             yield Command(argv=["sh", "-c", UPLOAD, "sh", upload], stdin="snapshot")
-            source = [tools or f"{root}/{order.version}", restore.sha256]
+            source = [tools, restore.sha256]
             flags = identity_flags(member, restore)
             yield member_command("restore", member, restore, *source, *flags)
 
@@ -375,89 +372,3 @@ def group_reminders(state: ClusterState) -> list[str]:
     return [
         f"Reboot or replace the machines of {g}, to clear their kubelets' caches." for g in groups
     ]
-
-
-def script(
-    state: ClusterState,
-    config: Config,
-    snapshot: BackupRecord,
-    versions: RestoredVersions,
-    verifier: Sequence[str] = ("pawl", "etcd", "verify"),
-    current_revision: int | None = None,
-) -> str:
-    """Return the etcd snapshot restore procedure as a shell script that an operator can run from
-    their workstation.
-
-    `verifier` is the command line of `pawl etcd verify` for this cluster. `current_revision` is
-    etcd's revision, if known. Each script is a separate restore, identified by the time of `state`.
-    """
-    assert config.ssh is not None  # Otherwise, `manual_restore` applies.
-    backup = snapshot.backup
-    restore = Restore(
-        sha256=backup.sha256,
-        size=backup.size,
-        at=state.taken_at,
-        bump=bump_for(backup.etcd, backup.revision, current_revision),
-        members=members_of(state, config),
-    )
-    taken = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(snapshot.at))
-    origin = " ".join(f"run {snapshot.run} took at {taken} (step {backup.step})".split())
-    lines = [
-        "#!/bin/sh",
-        f"# Restores the etcd snapshot that {origin}.",
-        "# All later writes are lost, and the API is down for some minutes.",
-        "# Review this file, and run it while no other operator is changing the cluster.",
-        "# If it fails, fix the cause and run the same file with --finish.",
-        "set -eu",
-        *openssh.shell_function(config.ssh),
-        f"member_script() {{ cat <<'END_OF_SCRIPT'\n{MEMBER_SCRIPT}END_OF_SCRIPT\n}}",
-        'if command -v shasum >/dev/null; then sum="shasum -a 256"; else sum=sha256sum; fi',
-        f"echo {shlex.quote(f'{backup.sha256}  {backup.path}')} | $sum -c",
-    ]
-    members = restore.members
-
-    def line(host: str, command: Command) -> str:
-        return _script_line(state, config, host, command, backup.path)
-
-    lines += [
-        'if [ "${1-}" != --finish ]; then',
-        *(line(m.host, member_command("require-new", m, restore)) for m in members),
-        "fi",
-        "clean() {",
-        *(f"{line(m.host, member_command('clean', m, restore))} || :" for m in members),
-        "}",
-        "trap '[ $? = 0 ] || clean' EXIT",
-    ]
-    configured = {h.name for h in config.hosts}
-    for order in restore_steps(state, versions, [m.host for m in members]):
-        host = state.host(order.host)
-        is_verified = host and (host.name in configured or host.reachable)
-        if not is_verified and order.component in ("kubelet", "kube-proxy"):
-            reminder = f"Restart {order.component} on {order.host} yourself: pawl cannot verify it."
-            lines += ["", shlex.join(["echo", reminder])]
-            continue
-        lines += ["", shlex.join(["echo", describe(order)])]
-        if order.operation == "verify":
-            expected = [f"--revision={backup.revision + restore.bump}", f"--token={restore.token}"]
-            lines.append(shlex.join([*verifier, *expected]))
-        lines += [line(order.host, command) for command in commands(order, restore, config)]
-    done = "The snapshot is restored and verified. Check `pawl status`, then make a new plan."
-    warnings = revision_warnings(restore.bump, backup.revision, current_revision)
-    ending = shlex.join(["echo", done, *warnings, *group_reminders(state)])
-    return "\n".join([*lines, "", ending, ""])
-
-
-def _script_line(
-    state: ClusterState, config: Config, name: str, command: Command, snapshot: str
-) -> str:
-    """Return the line of the restore script that runs a command on the named host."""
-    assert config.ssh is not None
-    host = state.host(name)
-    if host is None:
-        raise Refused([f"PAWL-P009 Host {name} is not in pawl.yaml. {_ADD_HOST}"])
-    configured = {h.name: h for h in config.hosts}
-    login = configured.get(name) or HostConfig(name=name, address=host.trusted_address, roles=())
-    line = shlex.join(["on", *openssh.root_arguments(config.ssh, login, command.argv)])
-    if command.stdin == "script":
-        return f"member_script | {line}"
-    return f"{line} <{shlex.quote(snapshot if command.stdin else '/dev/null')}"

@@ -2,7 +2,7 @@
 #
 # usage: sh -s -- reserve STAMP MEMBER_DIR WAL_DIR SNAPSHOT_BYTES
 #        sh -s -- restore STAMP MEMBER_DIR WAL_DIR TOOL_DIR SHA256 FLAG...
-#        sh -s -- activate|clean|require-new STAMP MEMBER_DIR WAL_DIR
+#        sh -s -- activate|clean STAMP MEMBER_DIR WAL_DIR
 #
 # reserve   Deletes the temporary files of earlier attempts, and checks the free disk space.
 # restore   Restores the uploaded snapshot next to the member's data, while etcd may still run.
@@ -10,7 +10,6 @@
 # activate  Moves the current data aside and the restored data into its place. etcd must be stopped.
 #           Prints the directories with previous data, oldest first.
 # clean     Deletes the temporary files of this restore.
-# require-new  Fails if this restore has already replaced the member's data.
 #
 # STAMP identifies the restore. WAL_DIR is "" if the write-ahead log is in MEMBER_DIR.
 set -eu
@@ -30,12 +29,8 @@ fail() { echo "$*" >&2; exit 1; }
 snapshot_tool() {
 	if [ -x "$tools/etcdutl" ]; then
 		"$tools/etcdutl" snapshot "$@" </dev/null
-	elif [ -x "$tools/etcdctl" ]; then # etcd 3.4 and many images of 3.5 have no etcdutl
+	else # etcd 3.4 and many images of 3.5 have no etcdutl
 		ETCDCTL_API=3 "$tools/etcdctl" snapshot "$@" </dev/null
-	else # only the server was installed, so use the etcdutl that the upgrade staged
-		for tool in "${tools%/*}"/*/etcdutl; do break; done
-		[ -x "$tool" ] || fail "$tools has neither etcdutl nor etcdctl"
-		"$tool" snapshot "$@" </dev/null
 	fi
 }
 
@@ -120,10 +115,6 @@ flock 9
 case $verb in
 reserve) reserve "$@" ;;
 clean) if [ -e "$kept" ]; then rm -f -- "$snapshot"; else remove_staged "$stamp"; fi ;;
-require-new)
-	[ ! -e "$kept" ] || fail "This script has already replaced $member. Run it with --finish to complete the" \
-		"restore and keep any writes since then. To restore the data again afterward, use 'pawl etcd restore'."
-	;;
 restore) restore "$@" ;;
 activate) activate ;;
 *) fail "unknown verb $verb" ;;

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from pawl.core.adapters.hosts import Connections, Inventory
 from pawl.core.adapters.hosts.login import NotTrusted
 from pawl.core.model.errors import Unreachable
-from pawl.core.model.settings import openssh
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import TimeoutConfig
@@ -120,9 +119,6 @@ async def test_next_key_is_offered_when_the_host_rejects_ed25519(tmp_path: Path)
             authorized.write_text(authorized.read_text() + (mine / f"id_{kind}.pub").read_text())
         ssh = replace(config, key=str(mine / "id_ed25519"))
         assert await whoami(ssh) == "root"
-        argv = [*openssh.command(ssh), *openssh.destination(ssh, H1), "id -un"]
-        done = subprocess.run(argv, capture_output=True, text=True, check=False)
-        assert (done.stdout, done.stderr) == ("root\n", "")
         (mine / "id_ecdsa").unlink()
         with pytest.raises(
             Unreachable, match="not accept ed25519 keys, only ecdsa and rsa"
@@ -162,14 +158,6 @@ async def test_host_key_of_a_different_type_is_shown_in_the_error(
     with pytest.raises(NotTrusted, match=r"\(ssh-ed25519 SHA256:") as caught:
         await whoami(replace(server, known_hosts=str(known)))
     assert caught.value.other
-
-
-def test_openssh_command_uses_the_same_login_settings(server: SshConfig) -> None:
-    """Generated scripts and error hints use this command."""
-    ssh = replace(server, jump=f"root@127.0.0.2:{server.port}")
-    argv = [*openssh.command(ssh), *openssh.destination(ssh, H1), "id -un"]
-    done = subprocess.run(argv, capture_output=True, text=True, check=False)
-    assert done.stdout == "ops\n", done.stderr
 
 
 async def test_slow_host_is_reachable_until_it_stops_responding(tmp_path: Path) -> None:

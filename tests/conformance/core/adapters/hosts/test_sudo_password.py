@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import os
 import pty
-import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -18,7 +17,6 @@ from msgspec.structs import replace
 from pawl.core.adapters.hosts import Connections, Inventory
 from pawl.core.adapters.hosts.sudo import read_password
 from pawl.core.adapters.packs import commands
-from pawl.core.model.settings import openssh
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import HostConfig
 from support.sshd import PASSWORD, SSHD, SUDOERS, sshd
@@ -68,13 +66,10 @@ async def test_unusable_password_is_one_error_and_is_not_retried(
     assert (tmp_path / "sudo.log").read_text().count("1 incorrect password") == attempts
 
 
-def test_generated_script_uses_the_password_file(server: SshConfig, tmp_path: Path) -> None:
+def test_password_file_takes_precedence(server: SshConfig, tmp_path: Path) -> None:
     (file := tmp_path / "password").write_text(f"{PASSWORD}\n")
     ssh = replace(server, sudo_password_file=str(file))
     assert read_password(ssh, "shop", {"PAWL_SUDO_PASSWORD": "other"}) == PASSWORD
-    call = shlex.join(["on", *openssh.root_arguments(ssh, HOSTS[0], ["sh", "-c", "id -u; cat"])])
-    script = "\n".join([*openssh.shell_function(ssh), f"echo data | {call}"])
-    assert subprocess.check_output(["sh", "-euc", script], text=True) == "0\ndata\n"
 
 
 async def test_local_hooks_do_not_inherit_the_password(

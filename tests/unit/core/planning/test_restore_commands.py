@@ -1,4 +1,4 @@
-"""The restore script reinstates the binary or image that was running at snapshot time."""
+"""A restore reinstates the binary or image that was running at snapshot time."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from pawl.core.formats.host_config.etcd import Launch, resolve
 from pawl.core.model.errors import Refused
-from pawl.core.model.events import Backup, BackupRecord
+from pawl.core.model.events import Backup
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.etcd_settings import Setting
 from pawl.core.model.facts.images import image_of
@@ -29,17 +29,10 @@ def test_plain_file_is_replaced_by_the_snapshot_time_binary(tmp_path: Path) -> N
     state = cluster(members=1)
     binary_config = BinaryConfig(file=str(file))
     layout = LayoutConfig(kind="kubeadm", root=f"{tmp_path}/opt", binaries={"etcd": binary_config})
-    backup = Backup(
-        step="", path="/b", sha256="0", size=1, revision=1, etcd="3.5.33", verification=""
-    )
-    versions = {("etcd", m.host): "3.5.33" for m in state.members}
-    made = BackupRecord(run="r", at=0.0, backup=backup)
-    without_sudo = replace(config(state).ssh, user="root")
-    settings = replace(config(state), layout=layout, ssh=without_sudo)
-    script = restore.script(state, settings, made, versions)
-    (line,) = (line for line in script.splitlines() if restore.PLACE[:20] in line)
-    remote = line.split(" ", 2)[2].removesuffix(" </dev/null")
-    subprocess.run(["sh", "-c", 'sh -c "$1"', "sh", _unquoted(remote)], check=True)
+    step = restore.RestoreStep(host="etcd-1", operation="select", version="3.5.33")
+    attempt = restore.Restore(sha256="0", size=1, at=0.0, bump=0, members=())
+    (command,) = restore.commands(step, attempt, replace(config(state), layout=layout))
+    subprocess.run(command.argv, check=True)
     assert (file.read_text(), file.stat().st_mode & 0o777) == ("old", 0o755)
     assert [p.name for p in file.parent.iterdir()] == ["etcd"]
 
@@ -109,41 +102,29 @@ def test_restore_starts_a_pod_that_an_interrupted_upgrade_left_stopped(tmp_path:
     assert not parked.parent.exists()
 
 
-def test_script_restores_into_the_host_directory_of_a_static_pod() -> None:
+def test_restore_uses_the_host_directory_of_a_static_pod() -> None:
     flag = Setting(name="--data-dir", value="/var/lib/etcd")
     launch = Launch(settings=(flag,), directory="/", mounts={"/var/lib/etcd": "/srv/real"})
     state = edits.installed(
         cluster(members=1), "etcd-1", "etcd", pod=True, settings=resolve(launch)
     )
-    backup = Backup(
-        step="", path="/b", sha256="0", size=1, revision=1, etcd="3.5.33", verification=""
-    )
-    made = BackupRecord(run="r", at=0.0, backup=backup)
-    script = restore.script(state, config(state), made, {("etcd", "etcd-1"): "3.5.33"})
-    assert "/srv/real/member" in script
-    assert "/var/lib/etcd" not in script
-    assert script.index("etcd verify --revision=1000000001") < script.index("Starting kube-api")
+    assert [m.member_dir for m in restore.members_of(state, config(state))] == ["/srv/real/member"]
     state = edits.installed(state, "etcd-1", "etcd", settings=resolve(replace(launch, mounts={})))
     with pytest.raises(Refused, match="not in a known directory"):
         restore.members_of(state, config(state))
 
 
-def test_each_script_is_a_new_restore_above_the_current_revision() -> None:
+def test_manual_procedure_is_a_new_restore_above_the_current_revision() -> None:
     state = replace(cluster(members=1), taken_at=60.0)
     backup = Backup(
         step="", path="/b", sha256="0", size=1, revision=7, etcd="3.5.33", verification=""
     )
-    made = BackupRecord(run="r", at=0.0, backup=backup)
 
-    def scripts(current: int | None) -> tuple[str, str]:
-        automatic = restore.script(state, config(state), made, {}, current_revision=current)
-        return automatic, manual_restore.script(state, backup, current)
+    def text(current: int | None) -> str:
+        return "\n".join(manual_restore.procedure(state, backup, current))
 
-    for script in scripts(2_000_000_050):
-        assert "--revision=3000000050 --token=pawl-19700101T000100Z" in script
-        assert "may miss writes" not in script
-    for script in (*scripts(None), *scripts(6)):
-        assert "may miss writes" in script
+    assert "--revision=3000000050 --token=pawl-19700101T000100Z" in text(2_000_000_050)
+    assert ["may miss writes" in text(n) for n in (2_000_000_050, None, 6)] == [False, True, True]
 
 
 def test_space_is_checked_after_deleting_only_the_files_of_earlier_attempts(tmp_path: Path) -> None:
@@ -158,13 +139,6 @@ def test_space_is_checked_after_deleting_only_the_files_of_earlier_attempts(tmp_
     )
     assert (done.returncode, "but the restore needs" in done.stderr) == (1, True)
     assert {path.name for path in tmp_path.iterdir()} == kept
-
-
-def _unquoted(word: str) -> str:
-    """Return the argument that ssh receives after the local shell removes the quoting."""
-    return subprocess.run(
-        ["sh", "-c", f"printf %s {word}"], check=True, capture_output=True, text=True
-    ).stdout
 
 
 def test_tools_are_restored_together_with_a_plain_binary(tmp_path: Path) -> None:
