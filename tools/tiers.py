@@ -135,6 +135,12 @@ SHARDS = {
         artifacts="cluster",
         newest=False,
     ),
+    "node-faults": Tier(
+        "A host firewall, and a new node that lacks a DaemonSet",
+        exclusive_labs=_labs("node_faults"),
+        artifacts="cluster",
+        newest=False,
+    ),
     "kubeadm": Tier(
         "`pawl init`, and a killed kubeadm upgrade with containerd and CRI-O",
         exclusive_labs=_labs("init+kubeadm_cluster"),
