@@ -203,7 +203,7 @@ SHARDS = {
     ),
     "recovery": Tier(
         "etcd restores and downgrades, and takeover by another runner",
-        exclusive_labs=_labs("two_workers"),
+        exclusive_labs=_labs("two_runners"),
         parallel_labs=_labs("restore", "etcd_downgrade"),
     ),
     "static-pod-restore": Tier(

@@ -21,7 +21,7 @@ from pawl.cli.screen import RunScreen
 from pawl.core.decision.activity import current_activity
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import StepFailed
-from pawl.core.model.events import EffectIntended, NodesLeftOut, Waiting
+from pawl.core.model.events import EffectIntended, NodesDeleted, Waiting
 from pawl.core.model.events import StepFailed as StepFailedEvent
 from pawl.core.model.plan import Target
 from pawl.core.model.replay import fold
@@ -196,7 +196,7 @@ async def test_support_bundle_has_diagnostics_and_no_secrets(tmp_path: Path) -> 
     session = session_in(cluster, tmp_path)
     result = await run(session, build_plan(cluster, ETCD))
     at, name = session.clock.now(), result.run
-    cluster.journal.append(NodesLeftOut(at=at, run=name, nodes=("--token", SECRET)))
+    cluster.journal.append(NodesDeleted(at=at, run=name, nodes=("--token", SECRET)))
     step = build_plan(cluster, ETCD).steps[0].id
     cluster.journal.append(Waiting(at=at, run=name, step=step, why=f"_password_={SECRET}"))
     cluster.world.hosts["cp-1"].flags["kube-apiserver"] = (f"--oidc-client-secret={SECRET}",)
