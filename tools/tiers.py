@@ -83,7 +83,7 @@ _ETCD_FAULTS = _labs("faults_etcd", "faults_replace")
 
 TEST = Tier(
     "Static checks, and the tests that need only Python",
-    suites=(Suite("python", _PYTHON_ONLY, "not system"),),
+    suites=(Suite("python", _PYTHON_ONLY, "not system and not full"),),
     artifacts="",
     newest=False,
 )
@@ -262,6 +262,12 @@ SHARDS = {
             Suite("release data", ("tests/slow/test_release_data_regeneration.py",)),
         ),
         artifacts="",
+    ),
+    "sweeps": Tier(
+        "The simulated crashes, errors and rollbacks of which `make test` runs a sample",
+        suites=(Suite("sweeps", _PYTHON_ONLY, "full"),),
+        artifacts="",
+        newest=False,
     ),
     "simulator": Tier(
         "Simulations of the support matrix, of application churn, and of an error at every change",

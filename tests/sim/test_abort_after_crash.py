@@ -5,13 +5,17 @@ from __future__ import annotations
 import pytest
 
 from pawl.simulator.cluster import SimCluster
+from support.sampling import strided
 from support.sim.faults import request_abort
 from support.sim.harness import Crash, EffectRecorder, build_plan, run_plan, virtual
 from support.sim.outcomes import is_in_service
 
 
+@strided(7)
 @pytest.mark.parametrize(("kubeadm", "planes"), [(True, 1), (False, 1), (True, 3)])
-def test_single_abort_returns_every_component_to_service(kubeadm: bool, planes: int) -> None:
+def test_single_abort_returns_every_component_to_service(
+    kubeadm: bool, planes: int, stride: int
+) -> None:
     """Kill the run after each effect on the first control plane node and its etcd member."""
 
     def new_cluster() -> SimCluster:
@@ -30,7 +34,7 @@ def test_single_abort_returns_every_component_to_service(kubeadm: bool, planes: 
         ]
         assert len(crash_points) > 10
         failures = []
-        for number, effect in crash_points:
+        for number, effect in crash_points[::stride]:
             cluster = new_cluster()
             plan = build_plan(cluster)
             with pytest.raises(Crash):

@@ -16,6 +16,7 @@ from pawl.core.model.settings.config import Config
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.dry_run import simulate_run
 from pawl.simulator.virtual import run_virtual
+from support.sampling import full
 from support.sim.faults import request_abort
 from support.sim.harness import (
     RUN,
@@ -95,7 +96,7 @@ async def test_every_node_gets_containerd_in_one_drain(
     assert [s.id for s in build_plan(cluster, target).steps] == ["verify"]
 
 
-@pytest.mark.parametrize("target", [ALONE, replace(TOGETHER, reboot="always")])
+@pytest.mark.parametrize("target", [ALONE, full(replace(TOGETHER, reboot="always"))])
 @virtual
 async def test_upgrade_survives_a_crash_around_every_effect(target: Target) -> None:
     baseline, cluster = make_cluster(), make_cluster()
@@ -106,7 +107,7 @@ async def test_upgrade_survives_a_crash_around_every_effect(target: Target) -> N
     assert not {k: n for k, n in count_changes(cluster).items() if n > max(1, expected[k])}
 
 
-@pytest.mark.parametrize("target", [ALONE, Target(kubernetes="1.36.1", containerd=NEW)])
+@pytest.mark.parametrize("target", [ALONE, full(Target(kubernetes="1.36.1", containerd=NEW))])
 @virtual
 async def test_rollback_survives_a_crash_around_every_effect(target: Target) -> None:
     cluster = make_cluster()

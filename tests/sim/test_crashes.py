@@ -20,6 +20,7 @@ from pawl.core.report.temporary_changes import list_temporary_changes
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.journal import MemoryJournal
 from support.groups import ALL_ROLES, replacing
+from support.sampling import full
 from support.sim.harness import (
     FULL_UPGRADE,
     Crash,
@@ -36,13 +37,13 @@ from support.sim.outcomes import UPGRADED_VERSIONS, count_changes
 @pytest.mark.parametrize(
     ("strategy", "kubeadm", "etcd", "two_step"),
     [
-        ("in-place", False, "3.5.33", True),
-        ("replace", False, "3.5.33", True),
+        full("in-place", False, "3.5.33", True),
+        full("replace", False, "3.5.33", True),
         ("in-place", True, "3.5.33", True),
-        ("in-place", True, "3.6.8", True),
+        full("in-place", True, "3.6.8", True),
         # upgrades the control plane kubelets in separate steps
-        ("in-place", True, "3.6.14", False),
-        ("in-place", False, "3.5.33", False),  # a canary API server instead of emulation
+        full("in-place", True, "3.6.14", False),
+        full("in-place", False, "3.5.33", False),  # a canary API server instead of emulation
     ],
 )
 def test_run_survives_a_crash_around_every_effect(

@@ -10,6 +10,7 @@ import pytest
 from pawl.core.engine.effects import Effect
 from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
+from support.sampling import strided
 from support.sim.errors import (
     MINOR,
     SCENARIOS,
@@ -25,15 +26,21 @@ from support.sim.maintenance import HOOKS, cluster_with, history
 from support.sim.rollback import roll_back
 
 
+@strided(7)
 @pytest.mark.parametrize("scenario", ["systemd", "kubeadm", "groups"])
 @virtual
-async def test_resume_abort_and_rollback_recover_from_each_kind_of_error(scenario: str) -> None:
-    assert await sweep(scenario, "rejected", exhaustive=False) == []
+async def test_resume_abort_and_rollback_recover_from_each_kind_of_error(
+    scenario: str, stride: int
+) -> None:
+    assert await sweep(scenario, "rejected", exhaustive=False, stride=stride) == []
 
 
+@strided(5)
 @virtual
-async def test_step_returns_its_host_to_service_after_a_power_loss_at_any_effect() -> None:
-    assert await power_loss_sweep("kubeadm", "cp-2", steps_of="cp-2") == []
+async def test_step_returns_its_host_to_service_after_a_power_loss_at_any_effect(
+    stride: int,
+) -> None:
+    assert await power_loss_sweep("kubeadm", "cp-2", steps_of="cp-2", stride=stride) == []
 
 
 @virtual

@@ -22,6 +22,7 @@ from pawl.simulator.dry_run import simulate_run
 from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.virtual import run_virtual
+from support.sampling import full, strided
 from support.sim.group_runs import At, abort, changes, complete, kill, roll_back, target_for
 from support.sim.groups import POLICY, assert_settled, grouped
 from support.sim.harness import (
@@ -169,7 +170,7 @@ def test_dry_run_replaces_simulated_machines() -> None:
     assert sum(change.verb == "remove-machine" for change in made) == 9
 
 
-@pytest.mark.parametrize("surge", [True, False])
+@pytest.mark.parametrize("surge", [True, full(False)])
 @virtual
 async def test_run_survives_a_crash_at_every_effect(surge: bool) -> None:
     cluster, hook, ended = grouped(surge=surge, kubelets=True), CrashAtEachEffect(), None
@@ -198,11 +199,12 @@ async def test_concurrent_surges_survive_a_crash_at_every_effect() -> None:
     assert_settled(cluster, 8)
 
 
+@strided(9)
 @pytest.mark.parametrize("recovery", ["lost journal", "new plan", "abort", "rollback"])
 @pytest.mark.parametrize(("role", "surge"), SHAPES)
 @virtual
 async def test_other_run_settles_a_canary_that_was_killed_at_any_effect(
-    role: GroupRole, surge: bool, recovery: str
+    role: GroupRole, surge: bool, recovery: str, stride: int
 ) -> None:
     target, recorder = target_for(role), EffectRecorder()
     model = grouped(role, surge=surge, elections=None, workloads=False)
@@ -211,7 +213,8 @@ async def test_other_run_settles_a_canary_that_was_killed_at_any_effect(
     canary = next(s.id for s in plan.steps if isinstance(s.action, ReplaceMachine))
     points = {e.name: i for i, e in enumerate(recorder.effects) if e.step == canary}
     assert "retire-machine" in points
-    for index, when in itertools.product(points.values(), ("before", "after")):
+    cases = [*itertools.product(points.values(), ("before", "after"))]
+    for index, when in cases[stride // 2 :: stride]:
         print(when, recorder.effects[index])
         cluster = grouped(role, surge=surge, elections=None, workloads=False)
         with pytest.raises(Crash):

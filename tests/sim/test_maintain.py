@@ -16,6 +16,7 @@ from pawl.core.steps.host_restart import kubelet_update_blocker
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.world import World
+from support.sampling import full, strided
 from support.sim.faults import request_abort
 from support.sim.harness import (
     RUN,
@@ -46,7 +47,9 @@ def targets(cluster: SimCluster, verb: str) -> list[str]:
     return [c.target for c in cluster.world.changes if c.verb == verb]
 
 
-@pytest.mark.parametrize(("kubeadm", "planes"), [(True, 3), (False, 3), (True, 2), (True, 1)])
+@pytest.mark.parametrize(
+    ("kubeadm", "planes"), [(True, 3), full(False, 3), full(True, 2), (True, 1)]
+)
 @virtual
 async def test_every_host_reboots_once_despite_a_crash_around_every_effect(
     kubeadm: bool, planes: int
@@ -99,13 +102,16 @@ async def test_control_plane_node_does_not_reboot_while_another_etcd_member_is_d
     assert cluster.world.runs("cp-2", "etcd")
 
 
+@strided(4)
 @virtual
-async def test_abort_after_a_crash_returns_a_rebooting_control_plane_node_to_service() -> None:
+async def test_abort_after_a_crash_returns_a_rebooting_control_plane_node_to_service(
+    stride: int,
+) -> None:
     baseline, recorder = cluster_with(kubeadm=True), EffectRecorder()
     await run_plan(baseline, build_plan(baseline, REBOOT), hook=recorder)
     points = [n for n, effect in enumerate(recorder.effects) if effect.target.startswith("cp-2")]
     assert len(points) > 10
-    for number in points:
+    for number in points[::stride]:
         cluster = cluster_with(kubeadm=True)
         planned = build_plan(cluster, REBOOT)
         with pytest.raises(Crash):

@@ -11,6 +11,7 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.hooks import HookPoint
 from pawl.core.planning import overview
+from support.sampling import full
 from support.sim.clusters import prepare_node_replacement, prepare_node_upgrade
 from support.sim.faults import request_abort
 from support.sim.harness import (
@@ -32,7 +33,9 @@ EVERYTHING = [*DRAIN, "os-update", "reboot", "kubelet", *RETURN]
 PENDING = "These hooks are still pending for worker-1: before_uncordon, after_uncordon."
 
 
-@pytest.mark.parametrize(("kubeadm", "two_step"), [(False, True), (True, True), (True, False)])
+@pytest.mark.parametrize(
+    ("kubeadm", "two_step"), [full(False, True), (True, True), full(True, False)]
+)
 @pytest.mark.parametrize("crashes", [False, True])
 @virtual
 async def test_each_node_is_drained_and_rebooted_once(

@@ -23,6 +23,7 @@ from pawl.simulator.machine import SimHost
 from support.cluster_states import cluster as facts
 from support.cluster_states import config
 from support.groups import ALL_ROLES, SKEW_WAIVER, replacing
+from support.sampling import sampled
 from support.sim.add_ons import CILIUM, INGRESS, with_add_ons
 from support.sim.groups import apply_groups
 from support.sim.harness import RUN, run_plan, virtual
@@ -145,7 +146,9 @@ def before_part(plan: Plan, step: str) -> str:
     return ids[next(i for i, name in enumerate(ids) if name.startswith(f"{part}/")) - 1]
 
 
-@pytest.mark.parametrize("name", SCENARIOS)
+@pytest.mark.parametrize(
+    "name", sampled(SCENARIOS, "one control plane of kubeadm", "one of each", "downgrade")
+)
 def test_every_rollback_path_restores_the_expected_versions_after_every_step(name: str) -> None:
     @virtual
     async def scenario() -> None:

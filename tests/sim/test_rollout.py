@@ -14,6 +14,7 @@ from pawl.core.ports.kube import Pod
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.world import World
+from support.sampling import full
 from support.sim.clusters import FAST_POLICY, prepare_node_replacement, prepare_node_upgrade
 from support.sim.harness import (
     RUN,
@@ -114,7 +115,7 @@ async def test_concurrent_drains_move_one_replica_at_a_time_if_workloads_are_unr
     assert pods.lowest["web"] == 3
 
 
-@pytest.mark.parametrize("strategy", ["in-place", "replace"])
+@pytest.mark.parametrize("strategy", ["in-place", full("replace")])
 @virtual
 async def test_limit_holds_across_a_crash_at_every_effect(strategy: str) -> None:
     """Each restart is late enough for nodes with a stopped kubelet to become NotReady."""

@@ -24,6 +24,7 @@ from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
+from support.sampling import strided
 from support.sim.clusters import (
     CONTROL_PLANE,
     ETCD,
@@ -184,14 +185,17 @@ def kind(effect: Effect) -> tuple[str, ...]:
     return (effect.name, host.partition("-")[0], what.partition(" ")[0])
 
 
+@strided(5)
 @virtual
-async def test_takeover_restarts_stopped_components_after_a_crash_at_any_effect() -> None:
+async def test_takeover_restarts_stopped_components_after_a_crash_at_any_effect(
+    stride: int,
+) -> None:
     """Crash a full run after the first effect of each kind on each host role."""
     baseline, recorder = fast_cluster(), EffectRecorder()
     assert (await run_plan(baseline, build_plan(baseline), hook=recorder)).outcome == "done"
     first = {kind(e): e for e in reversed(recorder.effects) if e.name in SERVICE_EFFECTS}
     assert {name for name, *_ in first} == set(SERVICE_EFFECTS)
-    for effect in first.values():
+    for effect in [*first.values()][::stride]:
         cluster = fast_cluster()
         plan = build_plan(cluster)
         with pytest.raises(Crash):

@@ -247,9 +247,10 @@ class PowerLoss(NoHook):
             self._world.reboot(host, 8.0)
 
 
-async def power_loss_sweep(scenario: str, host: str, steps_of: str) -> list[str]:
+async def power_loss_sweep(scenario: str, host: str, steps_of: str, stride: int = 1) -> list[str]:
     """Reboot `host` at each effect of the steps on the host `steps_of`. Return a message for each
-    step that then does not complete, even when resumed, or that leaves a component stopped."""
+    step that then does not complete, even when resumed, or that leaves a component stopped.
+    With a `stride` of n, only every nth effect is tested."""
     make, target = SCENARIOS[scenario]
     cluster = make()
     plan, problems, cases = build_plan(cluster, target), [], 0
@@ -257,23 +258,27 @@ async def power_loss_sweep(scenario: str, host: str, steps_of: str) -> list[str]
     async for start, effect in _effects(cluster, plan):
         if effect.step not in steps:
             continue
-        cluster, is_step, cases = start.restore(), effect.step.__eq__, cases + 1
+        cases += 1
+        if cases % stride:
+            continue
+        cluster, is_step = start.restore(), effect.step.__eq__
         ended = await _run_until(cluster, plan, is_step, PowerLoss(cluster, effect, host))
         if ended.outcome == "failed":
             resume(cluster)
             ended = await _run_until(cluster, plan, is_step)
         if ended.outcome != "interrupted" or "out of service" in ended.why:
             problems.append(f"{effect}: {ended.why}")
-    assert cases, "no step matched"
+    assert cases >= stride, "no step matched"
     return problems
 
 
-async def sweep(scenario: str, mode: Mode, *, exhaustive: bool) -> list[str]:
+async def sweep(scenario: str, mode: Mode, *, exhaustive: bool, stride: int = 1) -> list[str]:
     """Fail the effects of a scenario one at a time, and return a message for each violation.
 
     Args:
         exhaustive: Whether to fail every effect, and not only the first of each kind. Effects are
             of one kind if they have the same name, component and kind of step.
+        stride: With a value of n, only every nth kind is tested.
     """
     make, target = SCENARIOS[scenario]
     cluster = make()
@@ -287,6 +292,8 @@ async def sweep(scenario: str, mode: Mode, *, exhaustive: bool) -> list[str]:
         if effect.step not in actions or (kind in kinds and not exhaustive):
             continue
         kinds.add(kind)
+        if len(kinds) % stride:
+            continue
         cluster, error = start.restore(), PermanentError(effect, mode)
         ended = await _run_until(cluster, plan, effect.step.__eq__, error)
         case = f"{effect.step}: {effect.name} {effect.target}"

@@ -26,9 +26,13 @@ def marker_expressions(module: Path) -> set[str]:
 
 def is_covered(module: Path) -> bool:
     expressions = marker_expressions(module)
-    excluded = {e.removeprefix("not ") for e in expressions if e.startswith("not ")}
+    exclusions = [re.findall(r"not (\w+)", e) for e in expressions if e.startswith("not ")]
     return "" in expressions or any(
-        marker in expressions or f"mark.{marker}" not in module.read_text() for marker in excluded
+        all(
+            marker in expressions or f"mark.{marker}" not in module.read_text()
+            for marker in markers
+        )
+        for markers in exclusions
     )
 
 
