@@ -237,8 +237,9 @@ def test_unencodable_characters_are_escaped(tmp_path: Path) -> None:
 
 def test_closed_stdout_preserves_the_exit_code(tmp_path: Path) -> None:
     (tmp_path / "x.yaml").write_text(OLD)
-    line = f"{sys.executable} -m pawl lint --kube-version 1.37 x.yaml >&-"
-    result = subprocess.run(["sh", "-c", line], capture_output=True, check=False, cwd=tmp_path)
+    line = '"$0" -m pawl lint --kube-version 1.37 x.yaml >&-'
+    argv = ["sh", "-c", line, sys.executable]
+    result = subprocess.run(argv, capture_output=True, check=False, cwd=tmp_path)
     assert (result.returncode, result.stderr) == (2, b"")
 
 

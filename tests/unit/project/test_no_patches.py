@@ -18,6 +18,8 @@ from support.paths import TESTS
 
 def patches(source: str) -> Iterator[str]:
     """Yield every mock, and every patch of something outside the standard library."""
+    if "mock" not in source and "setattr" not in source:
+        return  # parsing every module would take seconds
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Import | ast.ImportFrom):
             if "mock" in ast.unparse(node):

@@ -178,7 +178,7 @@ def test_outdated_changelog_falls_back_to_shipped_urgent_notes(
     (tmp_path / "CHANGELOG-1.37.md").write_text(old)
     (tmp_path / "CHANGELOG-1.36.md").write_text("# v1.36.0\n")
     acks = tmp_path / "waivers.yaml"
-    assert command("1.36", "1.37", source=str(tmp_path), acks=acks) == 2
+    assert command("1.36", "1.37", source=str(tmp_path), waivers=acks) == 2
     output = capsys.readouterr().out
     assert "has no notes for v1.37.0" in output
     assert "138572-57d9d1" in output
@@ -446,7 +446,7 @@ def test_notes_are_still_shown_when_the_tree_contains_a_chart(
 ) -> None:
     (tmp_path / "CHANGELOG-1.37.md").write_text(NOTES)
     (tmp_path / "ingress.yaml").write_text("{{- if x }}\napiVersion: v1\n{{- end }}\n")
-    run = {"source": str(tmp_path), "manifests": (str(tmp_path),), "acks": tmp_path / "acks"}
+    run = {"source": str(tmp_path), "manifests": (str(tmp_path),), "waivers": tmp_path / "acks"}
     ack = {"ack": (notes()[11].id,), "by": "Ada"}
     assert command("1.36", "1.37", **run, **ack) == 0  # type: ignore[arg-type]
     assert command("1.36", "1.37", **run) == 3  # type: ignore[arg-type]
@@ -493,17 +493,17 @@ def test_invalid_changelog_is_reported_as_unread(
 ) -> None:
     (tmp_path / "CHANGELOG-1.37.md").write_bytes(text)
     acks = tmp_path / "waivers.yaml"
-    assert command("1.36", "1.37", source=str(tmp_path), acks=acks) == 2
+    assert command("1.36", "1.37", source=str(tmp_path), waivers=acks) == 2
     output = capsys.readouterr().out
     assert "**Not read:** " in output
     assert "138572-57d9d1" in output
     (tmp_path / "CHANGELOG-1.37.md").write_text(f"\ufeff{NOTES}", encoding="utf-8")
-    command("1.36", "1.37", source=str(tmp_path), acks=acks)
+    command("1.36", "1.37", source=str(tmp_path), waivers=acks)
     assert "Not read" not in capsys.readouterr().out
     with pytest.raises(ConfigError, match=r"1\.37\.1 is not newer than 1\.37 \(its latest patch\)"):
-        command("1.37", "1.37.1", source=str(tmp_path), acks=acks)
+        command("1.37", "1.37.1", source=str(tmp_path), waivers=acks)
     with pytest.raises(ConfigError, match="different major versions"):
-        command("1.36", "2.0", source=str(tmp_path), acks=acks)
+        command("1.36", "2.0", source=str(tmp_path), waivers=acks)
 
 
 def test_note_id_in_help_example_exists() -> None:
