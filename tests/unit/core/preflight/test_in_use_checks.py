@@ -8,6 +8,7 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
+from pawl.check.scan import plan_checks
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.facts.host_config import Document, FlagUse, HostUse, Setting, Variable
@@ -17,6 +18,7 @@ from pawl.core.model.release_notes import EvaluatedNote, ReleaseNote
 from pawl.core.preflight import checks
 from pawl.core.preflight.checks import CODES, Facts
 from pawl.core.preflight.plan_evidence import PlanEvidence
+from pawl.core.release_data.store import default_release_data
 from support.cluster_states import cluster, config
 
 TARGET = Target(kubernetes="1.37.0")
@@ -316,3 +318,10 @@ def test_every_suggested_containerd_version_passes_the_next_plan(version: str) -
     suggested = re.findall(r"([\d.]+)\+", remedy)
     assert suggested
     assert not [each for each in suggested if remedies(each)]
+
+
+def test_scan_locates_a_file_whose_name_ends_like_a_line_number() -> None:
+    gate = FlagUse(component="kubelet", flag="--feature-gates=SidecarContainers=true", path="/a:7")
+    state, use = cluster(), HostUse(host="worker-1", flags=(gate,))
+    (result,) = plan_checks.findings(state, [use], "1.37", config(state), default_release_data())
+    assert (result.path, result.line, result.name) == ("hosts/worker-1/a:7", 0, "worker-1")
