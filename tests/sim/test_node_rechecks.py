@@ -151,18 +151,16 @@ async def test_idle_local_volume_is_deleted_only_with_a_waiver() -> None:
     assert (await run_plan(cluster, plan)).outcome == "done"
 
 
-@pytest.mark.parametrize(("trigger", "drained"), [("worker-1", []), (NODE, [NODE])])
+@pytest.mark.parametrize("trigger", ["worker-1", NODE])
 @virtual
-async def test_volume_that_appears_during_the_run_keeps_its_machine(
-    trigger: str, drained: list[str]
-) -> None:
+async def test_volume_that_appears_during_the_run_keeps_its_machine(trigger: str) -> None:
     cluster = cluster_with()
     world = cluster.world
     plan = plan_with_drain_forecast(cluster, prepare_node_replacement(cluster))
     world.on("after", "cordon", trigger, add_idle_volume)
     for _ in range(2):
         ended = await run_plan(cluster, plan)
-        assert (ended.outcome, NODE in world.nodes, cordoned(cluster)) == ("paused", True, drained)
+        assert (ended.outcome, NODE in world.nodes, cordoned(cluster)) == ("paused", True, [])
         assert "PAWL-W106" in ended.why
         resume(cluster)
     world.pods.deployments.pop()
