@@ -101,6 +101,10 @@ def _compile(source: Path, cache: Path, go_cache: Path | None) -> bytes:
 def runtime_files(binary: Path) -> list[Path]:
     """Return the paths of the binary, its shared libraries and the dynamic loader."""
     found = [binary]
+    with binary.open("rb") as file:
+        header = file.read(4096)
+    if not header.startswith(b"\x7fELF"):
+        return found
     # ldd fails for a static binary, which needs no other file.
     for line in run(["ldd", str(binary)], check=False).splitlines():
         words = line.split()
@@ -109,8 +113,7 @@ def runtime_files(binary: Path) -> list[Path]:
             found.append(Path(path))
     # A position-independent binary without libraries needs the loader too, but ldd reports it as
     # "statically linked". The loader's path directly follows the ELF program headers.
-    with binary.open("rb") as file:
-        loader = re.search(rb"/lib[\w/]*/ld-[\w.-]+", file.read(4096))
+    loader = re.search(rb"/lib[\w/]*/ld-[\w.-]+", header)
     return list(dict.fromkeys([*found, Path(loader[0].decode())])) if loader else found
 
 

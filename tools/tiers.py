@@ -154,6 +154,12 @@ SHARDS = {
         newest=False,
         covers=("Docker Engine",),
     ),
+    "argo": Tier(
+        "The Argo Workflows template with a real controller, PostgreSQL and six simulated clusters",
+        exclusive_labs=_labs("argo"),
+        artifacts="cluster",
+        newest=False,
+    ),
     "ecosystem": Tier(
         "A kubeadm upgrade with flannel, Traefik, CloudNativePG, metrics-server and Argo CD",
         exclusive_labs=_labs("ecosystem"),

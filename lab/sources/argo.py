@@ -1,7 +1,7 @@
 """Build and cache the Argo Workflows controller and executor for the `argo` shard.
 
-The source code is unmodified, but it is compiled without optimizations to shorten the build. This
-version has known vulnerabilities, so run it only inside a test cluster.
+The binaries are compiled without optimizations to shorten the build. This version has known
+vulnerabilities, so run it only inside a test cluster.
 """
 
 from __future__ import annotations
@@ -46,7 +46,12 @@ async def _build(builds: GoModules, draft: Path) -> None:
     await go.run("mod", "download", f"{MODULE}@{VERSION}")
     source = Path((await go.run("list", "-m", "-f", "{{.Dir}}", f"{MODULE}@{VERSION}")).strip())
     shutil.copytree(source / "manifests", draft / "manifests")
-    go_mod = pinned_go_mod((source / "go.mod").read_text(), {MODULE: VERSION})
+    # The published module has no signal_linux.go. The file for macOS uses only POSIX calls.
+    package = shutil.copytree(source, draft / "work/argo") / "workflow/executor/osspecific"
+    shutil.copy(package / "signal_darwin.go", package / "signal_linux.go")
+    go_mod = pinned_go_mod(
+        (source / "go.mod").read_text(), {MODULE: VERSION}, f"{MODULE} => ./argo"
+    )
     (draft / "work/go.mod").write_text(go_mod)
     packages = (f"{MODULE}/cmd/{command}" for command in COMMANDS)
     await go.run("build", *BUILD_FLAGS, "-o", f"{draft / 'bin'}{os.sep}", *packages)

@@ -19,6 +19,8 @@ TEXTS = {file.name: file.read_text() for file in (ROOT / "deploy/web-ui").iterdi
 TEXTS["Containerfile"] = (ROOT / "deploy/Containerfile").read_text()
 SERVICE, DEPLOYMENT = yaml.safe_load_all(TEXTS["web-ui.yaml"])
 WEB_UI = DEPLOYMENT["spec"]["template"]["spec"]
+WORKFLOW = next(yaml.safe_load_all((ROOT / "deploy/argo/upgrade.yaml").read_text()))["spec"]
+[JOB] = [template["container"] for template in WORKFLOW["templates"] if "container" in template]
 UNITS = {name: text for name, text in TEXTS.items() if name.endswith(".service")}
 
 
@@ -75,5 +77,12 @@ def test_container_image_has_its_requirements() -> None:
     assert "--require-hashes" in image
     assert all("--no-index" in line for line in image.splitlines() if "pip install" in line)
     assert f"--uid {WEB_UI['securityContext']['runAsUser']}" in image
-    ours = (WEB_UI["initContainers"][0], WEB_UI["containers"][0])
+    ours = (JOB, WEB_UI["initContainers"][0], WEB_UI["containers"][0])
     assert {c["image"].rpartition(":")[2] for c in ours} == {__version__}
+
+
+@pytest.mark.parametrize("apply", ["true", "false"])
+def test_workflow_approves_plans_only_outside_of_the_recheck(apply: str) -> None:
+    words = [word.replace("{{inputs.parameters.apply}}", apply) for word in JOB["args"]]
+    _, bound, _ = app.parse_args(words, exit_on_error=False, print_error=False)
+    assert bound.arguments["options"].yes == (apply == "true")

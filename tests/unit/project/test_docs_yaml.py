@@ -24,8 +24,8 @@ EXAMPLES = {
     for page in sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
     for number, block in enumerate(re.findall(r"(?s)```yaml\n(.*?)```", page.read_text()), 1)
 }
-OTHER_FORMATS = {"apiVersion", "scrape_configs", "apis", "releases"}
-"""Top-level keys of Kubernetes objects, Prometheus configuration and release data corrections."""
+OTHER_FORMATS = {"apiVersion", "scrape_configs", "jobs", "apis", "releases"}
+"""Top-level keys of Kubernetes objects, Prometheus, CI workflows and release data corrections."""
 
 
 def example_problems(text: str, directory: Path) -> list[str]:

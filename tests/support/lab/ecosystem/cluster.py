@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import secrets
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
 
@@ -25,18 +25,12 @@ START_SECONDS = 600
 VXLAN_MTU = 1450
 
 
-class Ecosystem(Cluster):
-    """The cluster and its clients, which connect to NodePorts of the control plane node."""
+class ApplicationCluster(Cluster):
+    """A kubeadm lab in which a test installs its own images and manifests."""
 
     def __init__(self, lab: Lab, directory: Path) -> None:
         super().__init__(lab, directory)
         self._kubectl = binaries("kubectl", OLD, directory / "bin") / "kubectl"
-        address = lab.machine("cp-1").address()
-        self.database = clients.Database(address)
-        self.requests: dict[str, clients.Request] = {"db/Cluster/pg": self.database.write}
-        """One request for each application, by "namespace/Kind/name"."""
-        for name, workload in workloads.HTTP_WORKLOADS.items():
-            self.requests[workload] = partial(clients.http_get, address, f"/{name}")
 
     def kubectl(self, *words: str, stdin: str | None = None) -> str:
         command = [str(self._kubectl), f"--kubeconfig={self.lab.dir.kubeconfig}", *words]
@@ -44,6 +38,32 @@ class Ecosystem(Cluster):
 
     def get(self, kinds: str, *options: str) -> list[Object]:
         return list(json.loads(self.kubectl("get", kinds, "-A", "-ojson", *options))["items"])
+
+    def apply(self, objects: list[Object], *options: str) -> None:
+        text = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
+        self.kubectl("apply", "--server-side", "--force-conflicts", "-f-", *options, stdin=text)
+
+    def publish_image(self, reference: str, files: images.Files, nodes: Iterable[str]) -> None:
+        """Serve an image from the lab's mirror, and make the nodes pull it from there."""
+        root = Path(f"/proc/{self.lab.machine('mirror').leader()}/root", mirror.ROOT, "images")
+        hosts = f'[host."http://{self.lab.spec.network.mirror}"]\n'
+        host, _, image = reference.partition("/")
+        registry.publish(root, image, files)
+        for node in nodes:
+            self.write(node, f"/etc/containerd/certs.d/{host}/hosts.toml", hosts)
+
+
+class Ecosystem(ApplicationCluster):
+    """The cluster and its clients, which connect to NodePorts of the control plane node."""
+
+    def __init__(self, lab: Lab, directory: Path) -> None:
+        super().__init__(lab, directory)
+        address = lab.machine("cp-1").address()
+        self.database = clients.Database(address)
+        self.requests: dict[str, clients.Request] = {"db/Cluster/pg": self.database.write}
+        """One request for each application, by "namespace/Kind/name"."""
+        for name, workload in workloads.HTTP_WORKLOADS.items():
+            self.requests[workload] = partial(clients.http_get, address, f"/{name}")
 
     def install(self, software: Path) -> None:
         """Install everything from `software`, the result of `lab.sources.ecosystem.ensure`."""
@@ -55,14 +75,14 @@ class Ecosystem(Cluster):
         self._remove_static_routes()
         for worker in WORKERS:
             self.ssh(worker, "mkdir", "-p", "/srv/pg", "/srv/store")
-            self._apply([workloads.local_volume(name, worker) for name in ("pg", "store")])
+            self.apply([workloads.local_volume(name, worker) for name in ("pg", "store")])
         for name in ("shop", "db", "ingress", "argocd"):
-            self._apply([{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}])
+            self.apply([{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}])
         for namespace, objects in manifests.items():
-            self._apply(objects, f"--namespace={namespace}")
-        self._apply(workloads.shop())
+            self.apply(objects, f"--namespace={namespace}")
+        self.apply(workloads.shop())
         self._wait_for_pods()
-        self._apply([*workloads.database(postgres), *workloads.argocd_application()])
+        self.apply([*workloads.database(postgres), *workloads.argocd_application()])
         self.wait_until_healthy()
 
     def wait_until_healthy(self) -> None:
@@ -82,10 +102,6 @@ class Ecosystem(Cluster):
         for workload in self.get("daemonsets,deployments,statefulsets"):
             name = f"{workload['kind']}/{workload['metadata']['name']}"
             self.kubectl("rollout", "status", "-n", workload["metadata"]["namespace"], name)
-
-    def _apply(self, objects: list[Object], *options: str) -> None:
-        text = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
-        self.kubectl("apply", "--server-side", "--force-conflicts", "-f-", *options, stdin=text)
 
     def _read_manifests(self, directory: Path) -> dict[str, list[Object]]:
         """Return the upstream manifests by namespace, adapted to the lab."""
@@ -112,13 +128,9 @@ class Ecosystem(Cluster):
         """Serve the images from the lab's mirror, under their upstream names."""
         gitops = yaml.safe_dump_all(workloads.web_server("gitops", 1))
         contents = images.contents(built, self._directory / "images", gitops)
-        root = Path(f"/proc/{self.lab.machine('mirror').leader()}/root", mirror.ROOT, "images")
-        hosts = f'[host."http://{self.lab.spec.network.mirror}"]\n'
         for reference in references:
-            host, _, image = reference.partition("/")
-            registry.publish(root, image, contents[image.partition(":")[0].rpartition("/")[2]])
-            for node in NODES:
-                self.write(node, f"/etc/containerd/certs.d/{host}/hosts.toml", hosts)
+            name = reference.partition(":")[0].rpartition("/")[2]
+            self.publish_image(reference, contents[name], NODES)
 
     def _remove_static_routes(self) -> None:
         """Leave all pod traffic between nodes to flannel's VXLAN overlay.

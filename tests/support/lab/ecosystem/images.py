@@ -30,7 +30,7 @@ def contents(binaries: Path, scratch: Path, gitops_manifest: str) -> dict[str, F
         "traefik": {"/traefik": binaries / "traefik"},
         "metrics-server": {"/metrics-server": binaries / "metrics-server"},
         "cloudnative-pg": dict.fromkeys(operator, binaries / "cloudnative-pg"),
-        "postgresql": _postgresql(scratch),
+        "postgresql": postgresql(scratch),
         "argocd": _argocd(binaries / "argocd", scratch, gitops_manifest),
         "redis": _from_host(["/usr/bin/redis-server"]),
     }
@@ -44,7 +44,7 @@ def _from_host(paths: Iterable[Path | str]) -> Files:
     return {str(path): Path(path) for path in paths}
 
 
-def _postgresql(scratch: Path) -> Files:
+def postgresql(scratch: Path) -> Files:
     lib, share = (Path(f"/usr/{part}/postgresql/{postgres_major()}") for part in ("lib", "share"))
     data = ("*.*", "timezonesets/Default", "extension/plpgsql*", "tsearch_data/english.stop")
     modules = ("plpgsql.so", "dict_snowball.so", "libpqwalreceiver.so")
