@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from pawl.simulator.cluster import SimCluster
-from support.sampling import strided
+from support.sampling import full, strided
 from support.sim.faults import request_abort
 from support.sim.harness import Crash, EffectRecorder, build_plan, run_plan, virtual
 from support.sim.outcomes import is_in_service
 
 
 @strided(7)
-@pytest.mark.parametrize(("kubeadm", "planes"), [(True, 1), (False, 1), (True, 3)])
+@pytest.mark.parametrize(("kubeadm", "planes"), [(True, 1), (False, 1), full(True, 3)])
 def test_single_abort_returns_every_component_to_service(
     kubeadm: bool, planes: int, stride: int
 ) -> None:
