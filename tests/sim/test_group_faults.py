@@ -131,6 +131,7 @@ async def test_wrong_etcd_disk_halts_until_the_original_is_attached(
     cluster.world.groups["etcd"].has_ssh = ssh
     plan, world = build_plan(cluster, target_for("etcd")), cluster.world
     world.groups["etcd"].reports_disks = fault == "other volume"
+    world.groups["etcd"].can_stop = False
     original = world.hosts["etcd-2"].data_identity
 
     def inject() -> None:

@@ -41,6 +41,12 @@ class BeforeEffect:
     async def after(self, effect: Effect) -> None: ...
 
 
+class AfterEffect(BeforeEffect):
+    """An effect hook that calls a function after each effect that the gate has permitted."""
+
+    before, after = BeforeEffect.after, BeforeEffect.before
+
+
 def add_idle_volume(world: World) -> None:
     world.pods.deployments.append(
         Deployment(namespace="shop", name="db", replicas=0, volume_node=NODE)
@@ -87,11 +93,11 @@ async def test_node_that_received_pods_is_drained_again(
             disrupted.append((world.nodes[NODE].unschedulable, pods_on(world, NODE)))
 
     world.on("after", "run-hook", f"first {NODE}", uncordon)
-    ended = await run_plan(cluster, plan, hook=BeforeEffect(record))
+    ended = await run_plan(cluster, plan, hook=AfterEffect(record))
     if is_cordoned_again:  # The watch reports a pod that was scheduled on a cordoned node.
         assert ended.outcome == "paused"
         resume(cluster)
-        ended = await run_plan(cluster, plan, hook=BeforeEffect(record))
+        ended = await run_plan(cluster, plan, hook=AfterEffect(record))
     assert ended.outcome == "done", ended.why
     assert disrupted[0] == (True, [])
 

@@ -6,6 +6,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from anyio.lowlevel import checkpoint
 
 from support.terraform_module import NEW, TOFU, applied_module
 from support.terraform_plans import CASES, mismatched_cases
@@ -44,6 +45,6 @@ async def test_machine_is_replaced_with_encrypted_state(tmp_path: Path) -> None:
         module.set_version(NEW)
         driver = module.driver()
         old = (await driver.describe()).machines[0]
-        await driver.retire(old.id, old.name, shrink=False)
+        await driver.retire(old.id, old.name, checkpoint, shrink=False)
         assert [m.outdated for m in (await driver.describe()).active] == [False, True, True]
     assert "aws_instance" not in (tmp_path / "terraform.tfstate").read_text()

@@ -8,6 +8,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from anyio.lowlevel import checkpoint
 
 from support.terraform_module import CORE, NEW, applied_module
 from support.terraform_plans import CASES, mismatched_cases
@@ -23,5 +24,5 @@ async def test_targeted_plan_replaces_one_member(tmp_path: Path) -> None:
     with applied_module(tmp_path, CORE) as module:
         module.set_version(NEW)
         driver = module.driver()
-        await driver.retire(module.ids()[0], "etcd-0", shrink=False)
+        await driver.retire(module.ids()[0], "etcd-0", checkpoint, shrink=False)
         assert [m.outdated for m in (await driver.describe()).active] == [False, True, True]

@@ -42,7 +42,9 @@ def in_groups(state: ClusterState, *roles: GroupRole) -> ClusterState:
         for name in sorted(set(names.values())):
             hosts = (host for host in names if names[host] == name)
             found = tuple(Machine(id=f"id-{h}" if role == "etcd" else h, name=h) for h in hosts)
-            group = Group(name=name, role=role, size=len(found), machines=found, can_surge=True)
+            group = Group(
+                name=name, role=role, size=len(found), machines=found, can_surge=True, can_stop=True
+            )
             state = replace(state, groups=(*state.groups, group))
         state = replace(
             state, hosts=tuple(replace(h, group=names.get(h.name, h.group)) for h in state.hosts)

@@ -19,6 +19,7 @@ from moto.server import ThreadedMotoServer
 
 from lab.immutable import moto_patches
 from pawl.core.model.settings.groups import GroupConfig
+from pawl.core.ports.groups import Gate
 from pawl.infra.aws.api import BotoClient
 from pawl.infra.aws.driver import AsgDriver
 from support.terraform_module import OLD
@@ -140,7 +141,8 @@ class Account:
         return {"MixedInstancesPolicy": {"LaunchTemplate": mixed}}
 
     def driver(self, name: str, balancer: str = "") -> AsgDriver:
-        async def publish(version: str) -> None:
+        async def publish(version: str, gate: Gate) -> None:
+            await gate()
             number = self.ec2.create_launch_template_version(
                 LaunchTemplateId=self._template,
                 LaunchTemplateData=self._template_data(version),

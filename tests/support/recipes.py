@@ -25,6 +25,7 @@ from moto.core.responses import ActionResult
 from moto.ec2.models import ec2_backends
 
 from pawl.core.model.settings.groups import GroupConfig
+from pawl.core.ports.groups import Gate
 from pawl.infra.aws.discovery import discover
 from pawl.infra.aws.driver import AsgDriver
 from pawl.infra.aws.problems import LOGICAL_ID_TAG, STACK_TAG
@@ -41,7 +42,8 @@ def run(*argv: object) -> str:
 
 
 def driver_of(account: Account, config: GroupConfig, recipe: str, *arguments: str) -> AsgDriver:
-    async def publish(version: str) -> None:
+    async def publish(version: str, gate: Gate) -> None:
+        await gate()
         run(ROOT / "deploy" / recipe / "publish", *arguments, version)
 
     return AsgDriver(config, account.aws, publish)
@@ -52,16 +54,16 @@ async def roll_out(driver: AsgDriver) -> None:
     before = await driver.describe(fresh=True)
     assert before.active
     assert {p.kind for p in before.problems} <= {"interference"}, before.problems
-    await driver.publish(NEW)
+    await driver.publish(NEW, checkpoint)
     published = await driver.describe()
     assert [(m.id, m.outdated) for m in published.active] == [(m.id, True) for m in before.active]
     await driver.hold()
     for machine in before.active:
         if before.surges:
             await driver.surge(before.size + 1, checkpoint)
-        await driver.retire(machine.id, machine.name, shrink=before.surges)
+        await driver.retire(machine.id, machine.name, checkpoint, shrink=before.surges)
     await driver.restore(before.settings, before.size + 1)
-    await driver.publish(NEW)
+    await driver.publish(NEW, checkpoint)
     after = await driver.describe()
     assert [m.outdated for m in after.active] == [False] * before.size
     assert (after.revision, after.settings) == (published.revision, before.settings)

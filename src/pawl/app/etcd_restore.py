@@ -274,11 +274,14 @@ async def run(session: Session, prepared: PreparedRestore, report: Report) -> Re
     split = [order.operation for order in steps].index("verify")
     serving = {(s.host, API_SERVER) for s in state.api_servers if s.ready and attempt.verified}
     async with _exclusive(session, state, report) as guard:
+        first_stop = next((order for order in steps if order.operation == "stop"), None)
 
         async def perform(order: RestoreStep) -> str:
             message = restore_procedure.describe(order)
             try:
                 async with _progress(message, report):
+                    if order is first_stop:
+                        await _require_control(guard, {s.host for s in steps[:split]})
                     await session.hosts.claim(order.host, guard.epoch)
                     return await _perform(session, prepared, order)
             except (StepFailed, Unreachable) as error:
@@ -342,6 +345,12 @@ async def roll_back(
         f"If pawl stops after the outage has begun, run: pawl etcd restore {shlex.quote(str(file))}"
     )
     return await run(session, prepared, report)
+async def _require_control(guard: Fence, hosts: set[str]) -> None:
+    """Check the Lease and every host again before the outage begins, because the upload of the
+    snapshot can take minutes. A restore has no plan or journal, so this replaces the gate."""
+    await guard.check(on_host=True)
+    for error in await guard.claim(hosts):
+        raise error
 
 
 async def _replace_data(

@@ -13,7 +13,7 @@ from pawl.core.model.json_input import decode_json
 from pawl.core.model.names import Name, OptionalName
 from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.groups import CommandGroupConfig, GroupConfig
-from pawl.core.ports.groups import LeaseCheck
+from pawl.core.ports.groups import Gate, LeaseCheck
 from pawl.infra.group_cache import GroupCache
 from pawl.infra.group_commands import GroupCommands
 
@@ -50,8 +50,8 @@ class CommandDriver:
     async def describe(self, *, fresh: bool = False) -> Group:
         return await self._cache.get(self._read, fresh=fresh)
 
-    async def publish(self, version: str) -> None:
-        await self._commands.publish(version)
+    async def publish(self, version: str, gate: Gate) -> None:
+        await self._commands.publish(version, gate)
         await self.describe(fresh=True)
 
     async def hold(self) -> None:
@@ -66,14 +66,18 @@ class CommandDriver:
         await self._commands.change(self._config.surge, size=str(size))
         await self.describe(fresh=True)
 
-    async def retire(self, machine_id: str, name: str, *, shrink: bool) -> None:
+    async def retire(self, machine_id: str, name: str, gate: Gate, *, shrink: bool) -> None:
         await self._commands.wait()
         machine = (await self.describe(fresh=True)).machine(machine_id)
         if machine is not None and not machine.terminating:
+            await gate()
             await self._commands.change(
                 self._config.retire, id=machine_id, shrink=str(shrink).lower()
             )
             await self.describe(fresh=True)
+
+    async def stop(self, name: str, gate: Gate) -> None:
+        raise StepFailed(f"the group {self._group.name} has no command that stops {name}.")
 
     async def console_output(self, machine_id: str) -> str:
         return ""

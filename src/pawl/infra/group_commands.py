@@ -13,6 +13,7 @@ from pawl.core.adapters.files import write_atomic
 from pawl.core.model.errors import PawlError, StepFailed, Unreachable
 from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.groups import GroupConfig
+from pawl.core.ports.groups import Gate
 from pawl.infra.processes import DetachedRunner, capture
 
 _ARGUMENT = re.compile(r"[\w/][\w.:@+/-]*")
@@ -32,8 +33,14 @@ class GroupCommands:
         self._runner = DetachedRunner(work_dir / "command.log")
         self._read_log = work_dir / "list.log"
 
-    async def publish(self, version: str) -> None:
+    async def publish(self, version: str, gate: Gate) -> None:
         """Run the group's `publish` command. Raise `StepFailed` if it fails."""
+        with (
+            self._errors_as(StepFailed, self._group.publish),
+            anyio.fail_after(self._group.timeout),
+        ):
+            await self.wait()
+        await gate()
         await self.change(self._group.publish, version=version)
 
     async def change(self, command: Sequence[str], **values: str) -> None:

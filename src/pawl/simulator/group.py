@@ -33,6 +33,7 @@ class SimGroup:
     components: tuple[str, ...]
     size: int
     can_surge: bool = True
+    can_stop: bool = True
     revision: int = 1
     boots: bool = True
     has_capacity: bool = True
@@ -66,6 +67,7 @@ class SimGroup:
             machines=tuple(machines),
             revision=str(self.revision),
             can_surge=self.can_surge,
+            can_stop=self.can_stop,
             settings=dict(self.settings),
             problems=self.problems,
         )

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.groups import Group
-from pawl.core.ports.groups import LeaseCheck
+from pawl.core.ports.groups import Gate, LeaseCheck
 from pawl.simulator.group import SimGroup
 from pawl.simulator.process import API, PawlProcess, SimPort
 from pawl.simulator.world import World
@@ -27,8 +27,9 @@ class SimGroupDriver(SimPort):
         world, group = await self._call()
         return group.describe(world)
 
-    async def publish(self, version: str) -> None:
+    async def publish(self, version: str, gate: Gate) -> None:
         world, group = await self._call()
+        await gate()
         group.publish(world, version)
         world.trigger("after", "publish", group.name)
 
@@ -49,11 +50,14 @@ class SimGroupDriver(SimPort):
         group.fill(world)
         world.trigger("after", "surge", group.name)
 
-    async def retire(self, machine_id: str, name: str, *, shrink: bool) -> None:
+    async def retire(self, machine_id: str, name: str, gate: Gate, *, shrink: bool) -> None:
         world, group = await self._call()
         world.trigger("before", "retire", name)
         host = world.hosts.get(name)
-        if host is None or host.machine_id != machine_id:
+        if host is None or host.machine_id != machine_id or name not in group.revisions:
+            return
+        await gate()
+        if world.hosts.get(name) is not host:
             return
         nodes = {n.name for n in world.nodes.values() if n.host == name}
         pods = (p for d in world.pods.deployments for p in world.pods.pods_of(d))
@@ -63,6 +67,12 @@ class SimGroupDriver(SimPort):
             world.stop(host, "kube-apiserver")
         group.terminate(world, name, shrink=shrink)
         world.trigger("after", "retire", name)
+
+    async def stop(self, name: str, gate: Gate) -> None:
+        world, _ = await self._call()
+        await gate()
+        world.power_off(name)
+        world.changed("stop-machine", name)
 
     async def console_output(self, machine_id: str) -> str:
         _, group = await self._call()

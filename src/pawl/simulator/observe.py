@@ -239,6 +239,7 @@ def _node(world: World, name: str, pods: int) -> Node:
         kube_proxy=(node.kube_proxy or None) if world.runs(node.host, "kube-proxy") else None,
         runtime=f"containerd://{node.containerd}" if node.containerd else "",
         ready=world.pods.ready(node),
+        is_lost=not world.pods.ready(node),
         taints=tuple(node.taints),
         unschedulable=node.unschedulable,
         cordoned_by=node.cordoned_by,

@@ -48,7 +48,7 @@ async def test_restore_resumes_only_the_processes_that_pawl_suspended(account: A
 async def test_forged_input_cannot_terminate_other_instances(account: Account) -> None:
     driver, before = account.driver("api"), [account.group("api"), account.group("web")]
     other = before[1]["Instances"][0]["InstanceId"]
-    await driver.retire(other, other, shrink=True)
+    await driver.retire(other, other, checkpoint, shrink=True)
     await driver.restore({"max_size": "0", "suspended": ""}, 4)
     await driver.restore({"max_size": "99", "suspended": "Launch"}, 4)
     with pytest.raises(StepFailed, match="are invalid"):

@@ -67,35 +67,35 @@ async def test_publish_makes_machines_outdated_without_replacing_them(connect: C
     assert before.size == len({m.address for m in before.active if m.address}) == 3
     assert not any(m.outdated for m in before.machines)
     msgspec.convert([[m.id, m.name] for m in before.machines], list[list[Name]])
-    await driver.publish(NEW)
+    await driver.publish(NEW, checkpoint)
     after = await driver.describe()
     assert [(m.id, m.outdated) for m in after.active] == [(m.id, True) for m in before.active]
     assert after.revision not in ("", before.revision)
     assert {p.kind for p in after.problems} <= {"abrupt-stop"}
     assert await driver.console_output("unknown") == ""
-    await driver.publish(OLD)
+    await driver.publish(OLD, checkpoint)
     assert (await driver.describe()).machines == before.machines
 
 
 async def test_retire_replaces_one_machine_once(connect: Connect) -> None:
     driver = connect()
-    await driver.publish(NEW)
+    await driver.publish(NEW, checkpoint)
     before = await driver.describe()
     old, *others = before.machines
-    await driver.retire(old.id, old.name, shrink=False)
+    await driver.retire(old.id, old.name, checkpoint, shrink=False)
     after = await driver.describe()
     (new,) = [m for m in after.active if m not in others]
     assert (after.size, len(after.active), after.revision) == (3, 3, before.revision)
     assert new.id != old.id
     assert (new.outdated, new.disk) == (False, old.disk)
     driver = connect()
-    await driver.retire(old.id, old.name, shrink=False)
+    await driver.retire(old.id, old.name, checkpoint, shrink=False)
     assert await driver.describe() == after
 
 
 @pytest.mark.parametrize("connect", SURGING, indirect=True)
 async def test_surge_is_idempotent_and_leaves_no_trace(connect: Connect) -> None:
-    await connect().publish(NEW)
+    await connect().publish(NEW, checkpoint)
     before = await connect().describe()
     assert before.can_surge
     with pytest.raises(Fenced):
@@ -110,7 +110,7 @@ async def test_surge_is_idempotent_and_leaves_no_trace(connect: Connect) -> None
     await connect().restore(before.settings, 4)  # as when a run is paused
     assert (await connect().describe()).machines == surged.machines
     for _ in range(2):
-        await connect().retire(old.id, old.name, shrink=True)
+        await connect().retire(old.id, old.name, checkpoint, shrink=True)
         await connect().restore(before.settings, 4)
     after = await connect().describe()
     assert after.active == tuple(m for m in surged.active if m != old)

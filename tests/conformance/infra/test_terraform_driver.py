@@ -11,6 +11,7 @@ from pathlib import Path
 
 import anyio
 import pytest
+from anyio.lowlevel import checkpoint
 
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.settings.access import ApiConfig
@@ -24,10 +25,11 @@ AMI = 'ami           = "ami-1"'
 STOP = ("sh", "-c", 'grep -q "$0" terraform.tfstate && echo "$0 $1" >>stopped', "{id}", "{address}")
 RETIRE = """
 import asyncio, sys
+from anyio.lowlevel import checkpoint
 from pathlib import Path
 from support.terraform_module import Module
 module = Module(Path(sys.argv[1]), tuple(sys.argv[2:]))
-asyncio.run(module.driver().retire(module.ids()[1], "etcd-1", shrink=False))
+asyncio.run(module.driver().retire(module.ids()[1], "etcd-1", checkpoint, shrink=False))
 """
 
 
@@ -48,7 +50,7 @@ async def test_members_keep_their_disks_and_the_final_plan_is_empty(module: Modu
         (f"etcd-{n}", f"10.0.0.1{n}", d) for n, d in enumerate(module.ids("aws_ebs_volume"))
     ]
     for number in range(3):
-        await driver.retire(ids[number], f"etcd-{number}", shrink=False)
+        await driver.retire(ids[number], f"etcd-{number}", checkpoint, shrink=False)
         group = await driver.describe()
         assert changed(module, ids) == [n <= number for n in range(3)]
         assert [(m.name, m.address, m.disk) for m in group.machines] == expected
@@ -62,7 +64,7 @@ async def test_members_keep_their_disks_and_the_final_plan_is_empty(module: Modu
 async def test_ignore_changes_does_not_hide_a_new_version(module: Module) -> None:
     module.edit(AMI, f"{AMI}\nlifecycle {{ ignore_changes = [ami, user_data] }}")
     driver = module.driver()
-    await driver.retire(module.ids()[1], "etcd-1", shrink=False)
+    await driver.retire(module.ids()[1], "etcd-1", checkpoint, shrink=False)
     group = await driver.describe()
     assert [m.outdated for m in group.machines] == [True, False, True]
     assert [p.kind for p in group.problems] == ["abrupt-stop"]
@@ -73,7 +75,7 @@ async def test_plan_that_destroys_a_disk_is_reported_and_not_applied(module: Mod
     driver, ids = module.driver(stop=STOP), module.ids()
     assert {p.kind for p in (await driver.describe()).problems} == {"unsafe-change"}
     with pytest.raises(StepFailed, match=r"nothing was applied.*ebs_volume.etcd\[2\] would be"):
-        await driver.retire(ids[2], "etcd-2", shrink=False)
+        await driver.retire(ids[2], "etcd-2", checkpoint, shrink=False)
     assert module.ids() == ids
     assert not (module.directory / "stopped").exists()
 
@@ -88,7 +90,9 @@ async def test_provisioner_runs_for_one_machine_once_it_is_acknowledged(module: 
     (module.directory / "joined").unlink()
     (problem,) = (await module.driver(stop=STOP).describe()).problems
     entries = tuple(re.findall(r'add "(.*)" to', problem.message))
-    await module.driver(acknowledged=entries).retire(module.ids()[2], "etcd-2", shrink=False)
+    await module.driver(acknowledged=entries).retire(
+        module.ids()[2], "etcd-2", checkpoint, shrink=False
+    )
     assert (module.directory / "joined").read_text() == "2\n"
 
 
@@ -99,14 +103,14 @@ async def test_failed_apply_is_completed_by_the_next_process(
     ids = module.ids()
     monkeypatch.setenv("FAILS", kind)
     with pytest.raises(StepFailed, match="InsufficientInstanceCapacity"):
-        await module.driver().retire(ids[1], "etcd-1", shrink=False)
+        await module.driver().retire(ids[1], "etcd-1", checkpoint, shrink=False)
     monkeypatch.delenv("FAILS")
     driver, existing = module.driver(stop=STOP), module.ids()
     group = await driver.describe()
     member = group.machines[1]
     assert (member.address, member.disk, group.problems) == ("10.0.0.11", "", ())
     assert member.terminating is (kind == "aws_instance")
-    await driver.retire(ids[1], "etcd-1", shrink=False)
+    await driver.retire(ids[1], "etcd-1", checkpoint, shrink=False)
     assert changed(module, ids) == [False, True, False]
     assert set(existing) <= set(module.ids())
     assert (await driver.describe()).machines[1].disk == module.ids("aws_ebs_volume")[1]
@@ -128,7 +132,7 @@ async def test_apply_survives_a_killed_runner_and_is_not_repeated(
     driver = module.driver()
     assert (await driver.describe()).size == 3, "the state lock must not block an observation"
     monkeypatch.delenv("HANGS")
-    await driver.retire(ids[1], "etcd-1", shrink=False)
+    await driver.retire(ids[1], "etcd-1", checkpoint, shrink=False)
     assert changed(module, ids) == [False, True, False]
     assert [m.id for m in (await driver.describe()).active] == module.ids()
     assert f"Destroying... [id={ids[1]}]" in (module.directory / "pawl/apply.log").read_text()
@@ -139,7 +143,9 @@ async def test_concurrent_plan_is_not_applied(module: Module) -> None:
     ids, unrelated = module.ids(), module.directory / "pawl" / "plan-prod.tf"
     wait = ("sh", "-c", f"touch {unrelated}; until [ -e go ]; do sleep 0.05; done")
     async with anyio.create_task_group() as tasks:
-        tasks.start_soon(lambda: module.driver(stop=wait).retire(ids[1], "etcd-1", shrink=False))
+        tasks.start_soon(
+            lambda: module.driver(stop=wait).retire(ids[1], "etcd-1", checkpoint, shrink=False)
+        )
         while not unrelated.exists():
             await anyio.sleep(0.05)
         await module.driver().describe()
@@ -171,7 +177,7 @@ async def test_publish_applies_a_template_but_not_the_machines(module: Module) -
         group = GroupConfig(name="web", role="worker", asg="web", publish=command)
         config = Config(cluster="t", api=ApiConfig(endpoint="", kubeconfig=""), groups=(group,))
         await CheckedCommands(group, root, root / "pawl", module.environment, config).publish(
-            "9.9.9"
+            "9.9.9", checkpoint
         )
 
     with pytest.raises(StepFailed, match=r"nothing was applied.*aws_instance.etcd\[0\] would be"):

@@ -129,7 +129,7 @@ async def _run_until(
     return await run_plan(cluster, plan, hook=hook, stop=stop, listener=Listener())
 
 
-async def _effects(cluster: SimCluster, plan: Plan) -> AsyncIterator[tuple[Checkpoint, Effect]]:
+async def healthy_effects(cluster: SimCluster, plan: Plan) -> AsyncIterator[tuple[Checkpoint, Effect]]:
     """Yield each effect of the healthy run, with the latest checkpoint before it."""
     outcome, recorder = "interrupted", EffectRecorder()
     start = await _checkpoint(cluster)
@@ -255,7 +255,7 @@ async def power_loss_sweep(scenario: str, host: str, steps_of: str, stride: int 
     cluster = make()
     plan, problems, cases = build_plan(cluster, target), [], 0
     steps = {s.id for s in plan.steps if s.action.host == steps_of and not s.action.NON_DISRUPTIVE}
-    async for start, effect in _effects(cluster, plan):
+    async for start, effect in healthy_effects(cluster, plan):
         if effect.step not in steps:
             continue
         cases += 1
@@ -285,7 +285,7 @@ async def sweep(scenario: str, mode: Mode, *, exhaustive: bool, stride: int = 1)
     plan = build_plan(cluster, target)
     actions = {s.id: (s.action.kind, getattr(s.action, "role", "")) for s in plan.steps}
     problems, kinds, states = [], set(), set()
-    async for start, effect in _effects(cluster, plan):
+    async for start, effect in healthy_effects(cluster, plan):
         component = effect.target.partition("/")[2].partition(" ")[0]
         is_restart = effect.name in ("stop", "switch", "start")
         kind = (actions.get(effect.step), effect.name, component if is_restart else "")

@@ -1,12 +1,12 @@
 """Guard every change to the cluster: check that this process still has exclusive control, record
 the intended change in the journal, make it, and record the result.
 
-    async with context.effect("stop", "etcd-1") as epoch:
-        await runtime.stop("etcd-1", "etcd", 60, epoch)
+    async with context.effect("start", "etcd-1") as epoch:
+        await runtime.start("etcd-1", "etcd", epoch)
 
 The fence is checked and the intent is written to disk before the block runs. The result is
 journaled after it. An intent without a result means that the change may have happened, so a resumed
-run observes the cluster to find out.
+run observes the cluster to find out. Destructive changes also pass `pawl.core.engine.gate`.
 
 `EffectHook` is called immediately before and after the change. Tests use it to prove that a crash
 at either point is harmless. A normal run has no hook.

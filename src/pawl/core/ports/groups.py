@@ -16,6 +16,12 @@ from pawl.core.model.facts.groups import Group
 
 LeaseCheck = Callable[[], Awaitable[None]]
 """Raises an error unless this pawl process still holds the Lease."""
+Gate = Callable[[], Awaitable[object]]
+"""Raises an error unless a destructive change is safe now.
+
+A driver first prepares the change: it does all work that is slow or can refuse, and changes
+nothing. It then calls the gate once, and commits the change immediately.
+"""
 
 
 class GroupDriver(Protocol):
@@ -27,7 +33,7 @@ class GroupDriver(Protocol):
         """
         ...
 
-    async def publish(self, version: str) -> None:
+    async def publish(self, version: str, gate: Gate) -> None:
         """Run the group's `publish` command for a version such as "1.31.2". pawl calls this only
         if the command is configured."""
         ...
@@ -59,19 +65,25 @@ class GroupDriver(Protocol):
         """
         ...
 
-    async def retire(self, machine_id: str, name: str, *, shrink: bool) -> None:
+    async def retire(self, machine_id: str, name: str, gate: Gate, *, shrink: bool) -> None:
         """Shut down and delete the machine with this ID, and never any other machine.
 
         This need not wait for the deletion or the replacement. If the machine is already
         terminating or gone, the size does not change, and the call only completes an interrupted
         replacement, such as a Terraform apply that has not yet created or attached everything.
+        `describe` reports the machine as terminating as soon as its deletion has been accepted.
 
         Args:
             machine_id: The machine's `Machine.id`.
             name: Its `Machine.name`, which locates the replacement once the ID is gone.
+            gate: Precedes the first change. A call that changes nothing does not use it.
             shrink: Whether to reduce the size by one. If false, the group creates a replacement
                 from the current template.
         """
+        ...
+
+    async def stop(self, name: str, gate: Gate) -> None:
+        """Shut down a machine without deleting it. pawl calls this only if `Group.can_stop`."""
         ...
 
     async def console_output(self, machine_id: str) -> str:

@@ -47,6 +47,8 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     primary: bool = False
     """Whether the pod is labeled as a database primary."""
     finalizers: tuple[str, ...] = ()
+    kept: str = ""
+    """The annotation with which the pod opts out of eviction, or ""."""
     tolerates_cordon: bool = False
     """Whether the pod tolerates a cordon, as the operators of many network plugins do. The
     scheduler may then place its replacement on the same node."""

@@ -23,6 +23,11 @@ def pool_sizes(state: ClusterState) -> dict[str, int]:
     return dict(sorted((dict(sizes) | {_key(g): _joined(state, g) for g in state.groups}).items()))
 
 
+def planned_size(plan: Plan, group: Group) -> int:
+    """Return the number of machines that a group had when the plan was made."""
+    return plan.source.pool_sizes.get(_key(group), group.size)
+
+
 def _key(group: Group) -> str:
     return group.name + _GROUP
 

@@ -17,25 +17,24 @@ from contextlib import suppress
 from functools import partial
 
 from pawl.core.drain.execution.node_markers import pause_if_repeated
+from pawl.core.engine import gate
 from pawl.core.engine.context import Condition, Context, Interrupted, WaitTimeout
 from pawl.core.model.actions import FinalizeApiServer, UpgradeApiServer
 from pawl.core.model.actions.api_server import ApiServerAction
-from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Host
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.balancing import BalancerTiming
 from pawl.core.model.version import Minor
 from pawl.core.ports.balancer import Balancer
-from pawl.core.ports.observer import StatePart
 from pawl.core.preflight import drift
 from pawl.core.steps import component, controllers
+from pawl.core.steps.control_plane_checks import SERVING, can_drain, serving_blocker
 from pawl.core.steps.executors import performs
 from pawl.core.steps.reachability import wait_for_host
 
 COMPONENT = "kube-apiserver"
-SERVING: frozenset[StatePart] = frozenset({"api", "balancer"})
-"""The parts of the cluster state that show whether the API servers are serving traffic."""
 RESTART_AFTER_SECONDS = 15.0
 """The seconds for which a fault elsewhere must last before pawl starts an API server that it has
 just stopped. A restart takes about as long, so it would not help during a shorter fault."""
@@ -74,7 +73,7 @@ async def _restart(ctx: Context, action: ApiServerAction, previous_emulation: st
             await server.prepare()
             await _drain(ctx, host)
             await controllers.stop_leaders(ctx, host)
-            await server.stop(partial(stop_blocker, host))
+            await server.stop()
         await server.install()
         try:
             await server.start()
@@ -146,20 +145,6 @@ async def balancer_entry(
     return next((m for m in await balancer.members() if m.host == host), None)
 
 
-def stop_blocker(host: str, state: ClusterState) -> str | None:
-    """Return why this API server cannot be stopped, or None if all the others are serving."""
-    unavailable = [
-        a.host
-        for a in state.api_servers
-        if a.host != host and not (a.ready and state.in_balancer(a.host))
-    ]
-    return (
-        f"API server {', '.join(unavailable)} is not serving, so {host} must keep running."
-        if unavailable
-        else None
-    )
-
-
 async def wait_in_service(
     ctx: Context, host: str, blocker: Callable[[], Awaitable[str | None]], seconds: float
 ) -> None:
@@ -216,7 +201,7 @@ async def leave_balancer(ctx: Context, host: str) -> None:
         return
 
     async def blocker() -> str | None:
-        return stop_blocker(host, await ctx.observe(parts=SERVING))
+        return serving_blocker(host, await ctx.observe(parts=SERVING))
 
     await wait_in_service(ctx, host, blocker, ctx.policy.recovery_timeout)
     state = ctx.state
@@ -228,13 +213,13 @@ async def leave_balancer(ctx: Context, host: str) -> None:
         return
     drained = entry.admin != "ready"
     seconds = min(ctx.timeouts.apiserver_ready, ctx.policy.recovery_timeout)
+    config, conditions = ctx.ports.config.load_balancer, [partial(can_drain, ctx, host)]
 
     async def check_and_drain() -> None:
-        async with ctx.effect("drain-balancer", host) as epoch:
-            since = await _balancer_uptime(ctx)
-            if why := stop_blocker(host, await ctx.observe(parts=SERVING)):
-                raise Temporary(why, 1.0)
-            await balancer.drain(entry.name, epoch, since)
+        async with gate.destructive(
+            ctx, "drain-balancer", host, conditions, timed_by=config.host if config else ""
+        ) as permit:
+            await balancer.drain(entry.name, permit.epoch, permit.uptime)
 
     while True:
         if not drained:
@@ -267,12 +252,6 @@ def _drain_blocker(host: str, state: ClusterState) -> str | None:
     if member.admin == "ready":
         raise DrainReverted
     return None
-
-
-async def _balancer_uptime(ctx: Context) -> float | None:
-    """Return the uptime of the load balancer's host, or None if pawl has no SSH access to it."""
-    config = ctx.ports.config.load_balancer
-    return await ctx.ports.hosts.uptime(config.host) if config and config.host else None
 
 
 async def _wait_for_idle(ctx: Context, balancer: Balancer, entry: BalancerMember) -> None:

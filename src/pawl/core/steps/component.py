@@ -20,10 +20,11 @@ and fails the step.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 
+from pawl.core.engine import gate
 from pawl.core.engine.context import HOSTS_ONLY, Condition, Context, WaitTimeout
 from pawl.core.model.actions.action import ComponentAction
 from pawl.core.model.binaries import HostComponent
@@ -35,6 +36,7 @@ from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.ports.hosts import HostRelease
 from pawl.core.ports.observer import StatePart
 from pawl.core.steps import binaries, staging, startup, startup_failure
+from pawl.core.steps.control_plane_checks import stop_conditions
 from pawl.core.steps.reachability import unreachable_reason, wait_for_host
 from pawl.core.steps.startup_failure import CRASHES
 
@@ -125,11 +127,12 @@ class Upgrade:
         if ctx.ports.runtime.delivery(self._name) == "packages":
             await wait_for_package_manager(ctx, self._host_name)
 
-    async def stop(self, blocker: Condition | None = None) -> None:
-        """Stop the component, unless the safety check `blocker`, which runs immediately before the
-        stop, returns a reason not to."""
+    async def stop(
+        self, affected: Collection[str] = (), conditions: Sequence[gate.Check] = ()
+    ) -> None:
+        """Stop the component. The arguments are those of the function `stop`."""
         version = self.installed.running_version or self._action.source
-        await stop(self._ctx, self._host_name, self._name, version, blocker, self._parts)
+        await stop(self._ctx, self._host_name, self._name, version, affected, conditions)
 
     async def install(self) -> None:
         """Set the component's new version and flags for its next start. Does nothing if the
@@ -228,7 +231,7 @@ class Upgrade:
     async def restart_previous(self) -> None:
         """Stop the component, and start it with its previous version and flags."""
         ctx, host, name = self._ctx, self._host_name, self._name
-        await stop(ctx, host, name, self._previous_version)
+        await stop(ctx, host, name, self._previous_version, has_failed=True)
         await select_version(ctx, host, name, self._previous_version)
         self._host = await wait_for_host(ctx, host)
         await set_flags(ctx, self._host, name, self._previous_flags)
@@ -352,63 +355,52 @@ async def stop(
     ctx: Context,
     host: str,
     component: str,
-    restart_version: str = "",
-    blocker: Condition | None = None,
-    parts: frozenset[StatePart] = HOSTS_ONLY,
+    restart: str | HostRelease,
+    affected: Collection[str] = (),
+    conditions: Sequence[gate.Check] = (),
+    *,
+    has_failed: bool = False,
 ) -> None:
-    """Stop a component after a final safety check.
+    """Stop a component if the cluster can spare it.
 
     Args:
-        restart_version: The version that another pawl process should restart if it takes over, or
-            "" if the component is stopped permanently.
-        blocker: Returns why the component must not be stopped. It is checked immediately before
-            the stop, and the host rejects the command if that check is too old.
-        parts: The parts of the cluster state that `blocker` reads.
+        restart: The version that another pawl process should restart if it takes over, or "".
+        affected: The other components on the host that the stop takes out of service.
+        conditions: Further conditions for the stop.
+        has_failed: Whether the stop belongs to the rollback of a version that failed to start.
     """
-    restart_release = (
-        approved_release(ctx, host, component, restart_version) if restart_version else None
-    )
+    if isinstance(restart, str):
+        release = approved_release(ctx, host, component, restart) if restart else None
+    else:
+        release = restart
+    redundancy = stop_conditions(ctx, host, {component, *affected}, has_failed=has_failed)
+    timed_by = host if redundancy and not has_failed else ""
 
     async def check_and_stop() -> None:
-        since = None
-        async with ctx.effect("stop", f"{host}/{component}") as epoch:
-            if blocker is not None:
-                since = await ctx.ports.hosts.uptime(host)
-                state = await ctx.observe(parts=parts)
-                if why := blocker(state) or _traffic_blocker(ctx, host, component):
-                    raise Temporary(f"{why} {component} on {host} was not stopped.", delay=1.0)
-                if max(len(state.voters), len(state.api_servers)) == 1:
-                    since = None  # No other member or server can have failed since the check.
+        async with gate.destructive(
+            ctx, "stop", f"{host}/{component}", [*conditions, *redundancy], timed_by=timed_by
+        ) as permit:
+            # Without another member or server, none can have failed since the check.
+            is_alone = max(len(ctx.state.voters), len(ctx.state.api_servers)) == 1
             await ctx.ports.runtime.stop(
                 host,
                 component,
                 ctx.timeouts.stop,
-                epoch,
-                restart_release=restart_release,
-                checked_at_uptime=since,
+                permit.epoch,
+                restart_release=release,
+                checked_at_uptime=None if is_alone else permit.uptime,
             )
 
     await ctx.check_then_act(check_and_stop)
 
 
-async def stop_unchanged(ctx: Context, host: str, installed: Installed) -> None:
+async def stop_unchanged(
+    ctx: Context, host: str, installed: Installed, *conditions: gate.Check
+) -> None:
     """Stop a component that will restart with the same binary, so the plan needs no checksums for
     it."""
-    name = installed.component
-    release = HostRelease(component=name, version=installed.version, files={})
-    async with ctx.effect("stop", f"{host}/{name}") as epoch:
-        await ctx.ports.runtime.stop(host, name, ctx.timeouts.stop, epoch, restart_release=release)
-
-
-def _traffic_blocker(ctx: Context, host: str, component: str) -> str | None:
-    """Return a reason not to stop an API server whose drain was reverted, for example by the
-    watchdog on the load balancer's host."""
-    state = ctx.state
-    if component != "kube-apiserver" or not ctx.ports.balancer or len(state.api_servers) == 1:
-        return None
-    member, server = state.balancer_member(host), state.api_server(host)
-    is_serving = member and member.admin == "ready" and server and server.ready
-    return f"The load balancer sends traffic to {host} again." if is_serving else None
+    release = HostRelease(component=installed.component, version=installed.version, files={})
+    await stop(ctx, host, installed.component, release, conditions=conditions)
 
 
 def approved_release(ctx: Context, host: str, component: str, version: str) -> HostRelease:

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from pawl.core.engine.context import HOSTS_ONLY, Context
+from pawl.core.engine.gate import Check
 from pawl.core.model.actions.container_runtime import UpgradeContainerd
 from pawl.core.model.binaries import HostComponent
 from pawl.core.model.errors import ArtifactError, StepFailed, Temporary
@@ -39,7 +40,7 @@ async def prepare(ctx: Context, change: UpgradeContainerd) -> None:
         raise StepFailed(staging.rejection(install, errors))
 
 
-async def install(ctx: Context, change: UpgradeContainerd) -> None:
+async def install(ctx: Context, change: UpgradeContainerd, is_drained: Check) -> None:
     """Stop the kubelet and containerd, and start the new containerd. The kubelet stays stopped.
 
     Raises:
@@ -47,9 +48,9 @@ async def install(ctx: Context, change: UpgradeContainerd) -> None:
     """
     containerd = _upgrade(ctx, change)
     ctx.reach(VERIFIED, "")
-    await _stop_kubelet(ctx, change.host)
+    await _stop_kubelet(ctx, change.host, is_drained)
     while await containerd.needs_stop():
-        await containerd.stop()
+        await containerd.stop(conditions=[is_drained])
     try:
         if not containerd.installed.up:
             await component.select_version(ctx, change.host, CONTAINERD, change.target)
@@ -102,8 +103,8 @@ def _upgrade(ctx: Context, change: UpgradeContainerd) -> component.Upgrade:
     return component.Upgrade(ctx, change, parts=HOSTS_ONLY, timeout=ctx.timeouts.node_ready)
 
 
-async def _stop_kubelet(ctx: Context, host: str) -> None:
+async def _stop_kubelet(ctx: Context, host: str, *conditions: Check) -> None:
     """Stop the kubelet, so that it starts no containers."""
     kubelet = (await wait_for_host(ctx, host)).component("kubelet")
     if kubelet.state != "down":
-        await component.stop_unchanged(ctx, host, kubelet)
+        await component.stop_unchanged(ctx, host, kubelet, *conditions)

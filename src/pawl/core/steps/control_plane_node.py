@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from pawl.core.drain.execution.node_markers import NODES
+from pawl.core.engine import gate
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Context, WaitTimeout
 from pawl.core.model.actions import UpgradeControlPlaneNode
@@ -25,7 +26,7 @@ from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.plural import counted
 from pawl.core.steps import api_server, binaries, component, nodes, staging, static_pods
 from pawl.core.steps.executors import performs
-from pawl.core.steps.node_checks import require_drained
+from pawl.core.steps.node_checks import is_drained
 from pawl.core.steps.reachability import wait_for_host
 
 
@@ -59,7 +60,7 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
         await kubelet.prepare()
         await _stage_images(ctx, action)
         if is_untouched:
-            await require_drained(ctx, action)
+            await gate.require(ctx, partial(is_drained, ctx, action))
         await static_pods.leave_service(ctx, host, pods, action.target)
         await _install_kubelet_package(ctx, action)
         await static_pods.stop_pods(ctx, host, pods)

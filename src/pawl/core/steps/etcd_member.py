@@ -10,14 +10,16 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import partial
 
+from pawl.core.engine import gate
 from pawl.core.engine.context import Context, WaitTimeout
 from pawl.core.model.actions import DefragmentEtcd, UpgradeEtcdMember
-from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Minor, minor_of
 from pawl.core.preflight import drift
 from pawl.core.steps import api_server, component, controllers, etcd_health, static_pods, v2_store
+from pawl.core.steps.control_plane_checks import SERVING, stop_conditions
 from pawl.core.steps.executors import performs
 from pawl.core.steps.reachability import wait_for_host
 
@@ -51,7 +53,7 @@ async def _restart(ctx: Context, action: UpgradeEtcdMember, with_api_server: boo
     member = component.Upgrade(
         ctx,
         action,
-        parts=etcd_health.ETCD | api_server.SERVING if with_api_server else etcd_health.ETCD,
+        parts=etcd_health.ETCD | SERVING if with_api_server else etcd_health.ETCD,
         timeout=ctx.timeouts.member_healthy,
         flags=partial(etcd_flags.next_start, action.target, ctx.state.members, etcd=installed),
         previous_flags=partial(etcd_flags.for_rollback, action.source, installed.flags),
@@ -66,7 +68,7 @@ async def _restart(ctx: Context, action: UpgradeEtcdMember, with_api_server: boo
             await static_pods.prepare_stacked_stop(ctx, host, prefer, leave)
         else:
             await etcd_health.prepare_stop(ctx, host, prefer, ctx.policy.recovery_timeout)
-        await member.stop(static_pods.stop_blocker(ctx, host, affected))
+        await member.stop(affected)
     await member.install()
     try:
         await member.start()
@@ -99,10 +101,7 @@ async def _stop_api_server(ctx: Context, host: str) -> None:
     server = ctx.state.installed(host, api_server.COMPONENT)
     if server.pod and server.up and ctx.state.installed(host, "etcd").pod:
         await controllers.stop_leaders(ctx, host)
-        blocker = partial(api_server.stop_blocker, host)
-        await component.stop(
-            ctx, host, api_server.COMPONENT, server.version, blocker, api_server.SERVING
-        )
+        await component.stop(ctx, host, api_server.COMPONENT, server.version)
 
 
 async def _start_api_server(ctx: Context, host: str) -> None:
@@ -126,10 +125,8 @@ async def defragment_etcd(action: DefragmentEtcd, ctx: Context) -> str:
     affected = ("etcd", api_server.COMPONENT) if with_api_server else ("etcd",)
     if not ctx.has_reached("defragmented"):
         await static_pods.leave_service(ctx, host, affected)
-        async with ctx.effect("defragment", host, on_host=False):
-            state = await ctx.observe(parts=static_pods.PARTS)
-            if why := static_pods.stop_blocker(ctx, host, affected)(state):
-                raise Temporary(f"{why} etcd member {host} was not defragmented.", delay=1.0)
+        conditions = stop_conditions(ctx, host, affected)
+        async with gate.destructive(ctx, "defragment", host, conditions, on_host=False):
             await ctx.ports.etcd.defragment(host, ctx.timeouts.stage)
         ctx.reach("defragmented")
     await etcd_health.wait_until_caught_up(ctx, host)

@@ -7,11 +7,14 @@ again until this run has cordoned the node.
 
 from __future__ import annotations
 
+from functools import partial
+
+from pawl.core.engine import gate
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import MaintainNode, ReplaceMachine, UpgradeNode
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.settings.hooks import HookConfig, HookPoint
-from pawl.core.steps.node_checks import require_drained
+from pawl.core.steps.node_checks import is_drained
 
 HookedAction = UpgradeNode | MaintainNode | ReplaceMachine
 RETRY_SECONDS = 10.0
@@ -36,7 +39,7 @@ async def run(ctx: Context, action: HookedAction, when: HookPoint) -> None:
                 "run `pawl run`, or run `pawl runs abort` and create a new plan."
             )
         if when == "after_drain":
-            await require_drained(ctx, action)
+            await gate.require(ctx, partial(is_drained, ctx, action))
         if failure := await _run_with_retries(ctx, action, hook):
             why = f"{failure} Fix the cause, then run `pawl run`."
             ctx.pause(why, by="pawl")

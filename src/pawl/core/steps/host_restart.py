@@ -14,6 +14,7 @@ from contextlib import suppress
 from functools import partial
 
 from pawl.core.drain.execution.node_markers import NODES
+from pawl.core.engine import gate
 from pawl.core.engine.context import HOSTS_ONLY, Context, Interrupted, WaitTimeout
 from pawl.core.model.actions import NodeAction
 from pawl.core.model.actions.container_runtime import UpgradeContainerd, containerd_change
@@ -31,8 +32,9 @@ from pawl.core.steps import (
     startup_failure,
     static_pods,
 )
+from pawl.core.steps.control_plane_checks import stop_conditions
 from pawl.core.steps.daemonsets import wait_for_daemonsets
-from pawl.core.steps.node_checks import NotDrained, is_api_redundant, require_drained
+from pawl.core.steps.node_checks import DRAINED, OUTDATED, is_api_redundant, is_drained
 from pawl.core.steps.reachability import wait_for_host
 
 RESTARTING, STOPPED = "restarting", "components stopped"
@@ -50,6 +52,12 @@ async def restart_host(ctx: Context, action: NodeAction) -> None:
     components = action.maintenance.components
     try:
         await _restart(ctx, action, change)
+    except (Temporary, Interrupted):
+        # Another drain can take a long time, so the stopped components return to service first.
+        if ctx.milestone(DRAINED) == OUTDATED and ctx.has_reached(RESTARTING):
+            await _start_components(ctx, action)
+            await static_pods.rejoin(ctx, action.on(ctx.state), components)
+        raise
     except startup_failure.StartFailed as cause:
         if change is not None:
             async with container_runtime.rollback(ctx, change, cause, components):
@@ -73,7 +81,7 @@ async def _restart(ctx: Context, action: NodeAction, change: UpgradeContainerd |
         if runtime:
             await container_runtime.prepare(ctx, runtime)
         if work.components:
-            await _require_still_drained(ctx, action)
+            await gate.require(ctx, partial(is_drained, ctx, action))
         ctx.reach(RESTARTING)
         await static_pods.leave_service(ctx, name, work.components)
         # Components that are not stopped start with the host, even if pawl is no longer running.
@@ -81,10 +89,8 @@ async def _restart(ctx: Context, action: NodeAction, change: UpgradeContainerd |
             await static_pods.stop_pods(ctx, name, work.components)
             ctx.reach(STOPPED)
         if runtime:
-            await _require_still_drained(ctx, action)
-            await container_runtime.install(ctx, runtime)
+            await container_runtime.install(ctx, runtime, partial(is_drained, ctx, action))
         if reboots:
-            await _require_still_drained(ctx, action)
             await _reboot(ctx, action, host.boot_id)
 
     if ctx.has_reached(RESTARTING):
@@ -111,18 +117,6 @@ async def _needs_reboot(ctx: Context, action: NodeAction, host: Host) -> bool:
         ):
             raise StepFailed(f"{unknown.sentence()} After the fix, run `pawl run`.")
     return bool(host.awaits_reboot)
-
-
-async def _require_still_drained(ctx: Context, action: NodeAction) -> None:
-    """Check that the node is cordoned and empty. If it is not, first return the components that
-    this step has stopped to service, because another drain can take a long time."""
-    try:
-        await require_drained(ctx, action)
-    except (NotDrained, Interrupted):
-        if ctx.has_reached(RESTARTING):
-            await _start_components(ctx, action)
-            await static_pods.rejoin(ctx, action.on(ctx.state), action.maintenance.components)
-        raise
 
 
 async def _require_restartable(
@@ -158,16 +152,15 @@ async def _reboot(ctx: Context, action: NodeAction, boot_id: str) -> None:
     name, is_requested, began = action.on(ctx.state), False, ctx.now()
     found, components = await wait_for_host(ctx, name), action.maintenance.components
     running = tuple(c for c in components if found.component(c).state not in ("down", "failed"))
+    conditions = [partial(is_drained, ctx, action), *stop_conditions(ctx, name, running)]
 
     async def request() -> None:
-        async with ctx.effect("reboot", name) as epoch:
-            since = None
-            if running:
-                since = await ctx.ports.hosts.uptime(name)
-                state = await ctx.observe(parts=static_pods.PARTS)
-                if why := static_pods.stop_blocker(ctx, name, running)(state):
-                    raise Temporary(f"{why} {name} was not rebooted.", delay=1.0)
-            await ctx.ports.hosts.reboot(name, boot_id, epoch, checked_at_uptime=since)
+        async with gate.destructive(
+            ctx, "reboot", name, conditions, timed_by=name if running else ""
+        ) as permit:
+            await ctx.ports.hosts.reboot(
+                name, boot_id, permit.epoch, checked_at_uptime=permit.uptime
+            )
 
     async def blocker() -> str | None:
         nonlocal is_requested
@@ -218,7 +211,8 @@ async def _start_components(ctx: Context, action: NodeAction) -> None:
             await component.start(ctx, name, "kubelet")  # The unit may not be enabled.
         await static_pods.start_pods(ctx, name, components)
         if action.node:
-            ready = partial(_unready_reason, action, ctx.milestone(BOOT_ID))
+            previous = ctx.milestone(BOOT_ID)  # The gate may have refused the reboot.
+            ready = partial(_unready_reason, action, None if previous == host.boot_id else previous)
             await ctx.until(
                 ready, name, seconds=ctx.timeouts.node_ready, times=3, every=1.0, parts=NODES
             )

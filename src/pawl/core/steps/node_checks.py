@@ -1,4 +1,4 @@
-"""Check a node again immediately before pawl restarts or deletes it.
+"""The conditions for restarting or deleting a node.
 
 Hours can pass between the preflight checks, the drain and the disruptive action. In that time,
 someone can uncordon the node or create a local volume on it.
@@ -8,23 +8,21 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from pawl.core.drain.execution.move_checks import is_deletion_waived
 from pawl.core.drain.execution.node_markers import observe_nodes, pause_if_repeated
 from pawl.core.drain.planning.local_data import local_data_obstacles
-from pawl.core.engine.context import Context, Interrupted
+from pawl.core.engine.context import Context
 from pawl.core.formats.workloads.collector import BARE
 from pawl.core.model.actions import NodeAction, ReplaceMachine
-from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
+from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.kube.owners import is_custom
-from pawl.core.model.plural import abbreviate
+from pawl.core.model.plural import abbreviate, counted
 
 DRAINED, OUTDATED = "drained", "outdated"
 """The milestone of a step with maintenance that has drained its node, and its value if the drain
 must be repeated."""
-
-
-class NotDrained(Temporary):
-    """The node is no longer cordoned and empty. The next attempt of the step drains it again."""
 
 
 def is_api_redundant(state: ClusterState) -> bool:
@@ -32,14 +30,14 @@ def is_api_redundant(state: ClusterState) -> bool:
     return len(state.api_servers) > 1 and len(state.voters) > 2
 
 
-async def require_drained(ctx: Context, action: NodeAction | ReplaceMachine) -> None:
+async def is_drained(ctx: Context, action: NodeAction | ReplaceMachine) -> Verdict:
     """Check that the step's node is still cordoned, and empty if the step drains it.
 
-    The check is skipped if the API is unavailable while pawl has stopped the host's control plane.
-    That outage only ends if the step continues.
+    If it is not, the step's next attempt drains it again. If the API is unavailable while pawl has
+    stopped the host's control plane, the check from before that stop applies. That outage only ends
+    if the step continues.
 
     Raises:
-        NotDrained: The node must be drained again.
         Interrupted: The node was uncordoned for the second time, and the run was paused.
     """
     host = action.on(ctx.state)
@@ -47,33 +45,49 @@ async def require_drained(ctx: Context, action: NodeAction | ReplaceMachine) -> 
         ctx.state.installed(host, c).stopped_by_pawl for c in ("kube-apiserver", "etcd")
     )
     if not action.node or (is_stopped and not is_api_redundant(ctx.state)):
-        return
+        return HOLDS
     try:
         node = (await observe_nodes(ctx)).node(action.node)
         if node is None:
-            return
-        is_drained = isinstance(action, ReplaceMachine) or action.drain
-        pods = await _new_pods(ctx, node.name) if is_drained and node.unschedulable else []
-    except Unreachable:
-        if is_stopped:
-            return
-        raise
+            return Unknown(f"the API does not list node {action.node}.")
+        must_be_empty = isinstance(action, ReplaceMachine) or action.drain
+        pods = await new_pods(ctx, node.name) if must_be_empty and node.unschedulable else []
+    except Unreachable as error:
+        return HOLDS if is_stopped else Unknown(str(error))
     if node.unschedulable and not pods:
-        return
+        return HOLDS
     if ctx.has_reached(DRAINED):
         ctx.reach(DRAINED, OUTDATED)
     if pods:
-        raise NotDrained(f"node {node.name} has new pods since its drain: {abbreviate(pods)}.", 1.0)
+        return Violated(f"node {node.name} has new pods since its drain: {abbreviate(pods)}.")
     pause_if_repeated(
         ctx,
         (node.name, "cordon"),
         f"Node {node.name} was uncordoned again after its drain. Find out what uncordons it, then "
         "run `pawl run`.",
     )
-    raise NotDrained(f"node {node.name} was uncordoned after its drain.", 1.0)
+    return Violated(f"node {node.name} was uncordoned after its drain.")
 
 
-async def _new_pods(ctx: Context, node: str) -> list[str]:
+async def has_no_pods(ctx: Context, name: str) -> Verdict:
+    """Check that a node that cannot be drained has no pods, because they may still be running.
+
+    Unmanaged pods are allowed if the plan has a waiver for them.
+    """
+    pods = await ctx.ports.kube.pods_on(name)
+    moving = [
+        p for p in pods if not p.stays_on_node and (p.owner or not is_deletion_waived(p, ctx))
+    ]
+    if not moving:
+        return HOLDS
+    return Violated(
+        f"node {name} is not Ready and still has {counted(len(moving), 'pod')}, which may "
+        "still be running. Recover or delete the node, then run `pawl run`.",
+        "fail",
+    )
+
+
+async def new_pods(ctx: Context, node: str) -> list[str]:
     """Return the pods ("namespace/name") that another drain would remove from a cordoned node.
 
     That excludes pods that bypass the cordon with a toleration or `nodeName`. An operator's pods
@@ -97,23 +111,23 @@ async def _new_pods(ctx: Context, node: str) -> list[str]:
     return [f"{p.namespace}/{p.name}" for p in pods if p.uid not in returning]
 
 
-async def require_no_local_data(ctx: Context, node: str) -> None:
-    """Pause the run and raise `Interrupted` if deleting the node's machine would destroy a
-    PersistentVolume for which the plan has no waiver."""
+async def has_no_local_data(ctx: Context, node: str) -> Verdict:
+    """Check that deleting the node's machine destroys no PersistentVolume without a waiver."""
     try:
         facts = await ctx.ports.workloads.read_volumes()
-    except (StepFailed, Unreachable):
+    except (StepFailed, Unreachable) as error:
         kinds = ("PersistentVolume", "PersistentVolumeClaim")
         if any(ctx.plan.accepts("PAWL-W000", f"workloads of {kind}") for kind in kinds):
-            return
-        raise
+            return HOLDS
+        return Unknown(f"the volumes on {node} could not be read: {error}")
     if any(v.local and not v.node_terms for v in facts.volumes):
-        facts = replace(facts, pods=(await ctx.workloads()).pods)
+        workloads = await ctx.workloads()  # Without all pods, a volume can be on any node.
+        facts = replace(facts, pods=() if workloads.gaps else workloads.pods)
     for found in local_data_obstacles(facts, [node]):
         if not ctx.plan.accepts(found.code, found.subject, found.uid):
             why = (
                 f"{found.code} {found.subject} {found.message} Move the data and delete the "
                 "volume, then run `pawl run`. To keep the node, run `pawl runs abort`."
             )
-            ctx.pause(why, by="pawl")
-            raise Interrupted(why)
+            return Violated(why, "pause")
+    return HOLDS

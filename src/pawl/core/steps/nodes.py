@@ -18,6 +18,7 @@ from functools import partial
 
 from pawl.core.drain.execution.node_markers import NODES, observe_nodes
 from pawl.core.drain.execution.unavailable_pods import wait_for_node_bound_pods
+from pawl.core.engine import gate
 from pawl.core.engine.context import Context, WaitTimeout
 from pawl.core.model.actions import (
     MaintainNode,
@@ -41,7 +42,7 @@ from pawl.core.steps.cordons import (
     uncordon,
 )
 from pawl.core.steps.executors import performs
-from pawl.core.steps.node_checks import DRAINED, OUTDATED, require_drained
+from pawl.core.steps.node_checks import DRAINED, OUTDATED, is_drained
 from pawl.core.steps.pod_network import require_pod_network
 from pawl.core.steps.reachability import wait_for_host
 
@@ -69,7 +70,6 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
     before = (await wait_for_host(ctx, host)).component("kubelet")
     pods = action.pods_to_stop_first(ctx.state)
     parts = NODES | static_pods.PARTS if action.restarts else NODES
-    blocker = static_pods.stop_blocker(ctx, host, action.restarts) if action.restarts else None
     kubelet = component.Upgrade(ctx, action, parts=parts, timeout=ctx.timeouts.node_ready)
 
     is_untouched = before.up and before.selected_version != action.target
@@ -84,11 +84,12 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
         # If pawl has stopped a static pod, an earlier attempt has already run kubeadm.
         if not any(ctx.state.installed(host, pod).stopped_by_pawl for pod in action.restarts):
             await run_kubeadm(ctx, host, action)
-        if is_untouched:
-            await require_drained(ctx, action)
+        drained = [partial(is_drained, ctx, action)] if is_untouched else []
+        if action.restarts:  # Another drain must not begin while the control plane is stopped.
+            await gate.require(ctx, *drained)
         await static_pods.leave_service(ctx, host, action.restarts, action.target)
         await static_pods.stop_pods(ctx, host, pods)
-        await kubelet.stop(blocker)
+        await kubelet.stop(action.restarts, () if action.restarts else drained)
     await kubelet.install()
     try:
         await kubelet.start()

@@ -41,7 +41,6 @@ from pawl.core.steps import (
     node_checks,
     nodes,
     startup_failure,
-    static_pods,
 )
 from pawl.core.steps.executors import perform
 from pawl.core.steps.groups.control import restore_groups
@@ -116,10 +115,9 @@ async def _stop_new_kubelets(ctx: Context, outages: Sequence[OutOfService]) -> l
         if state.installed(host, "kubelet").running_version != action.target:
             continue
         # The old kubelet restarts an etcd member that is already running.
-        has_etcd = state.installed(host, "etcd").up
-        blocker = static_pods.stop_blocker(ctx, host, ("etcd",)) if has_etcd else None
+        affected = ("etcd",) if state.installed(host, "etcd").up else ()
         try:
-            await component.stop(ctx, host, "kubelet", action.source, blocker, etcd_health.ETCD)
+            await component.stop(ctx, host, "kubelet", action.source, affected)
             kubelets.append(OutOfService(host, "kubelet", action.source, "this run"))
         except (StepFailed, Unreachable) as error:
             ctx.waiting(f"Could not roll back the kubelet on {host}: {error}")

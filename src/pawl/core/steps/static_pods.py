@@ -12,12 +12,11 @@ from contextlib import suppress
 from functools import partial
 
 from pawl.core.engine.concurrent import gather
-from pawl.core.engine.context import Condition, Context, WaitTimeout
+from pawl.core.engine.context import Context, WaitTimeout
 from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.observer import StatePart
-from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
 from pawl.core.steps import api_server, controllers, etcd_health, startup_failure
 from pawl.core.steps.component import (
     HOST_POLL_SECONDS,
@@ -25,9 +24,10 @@ from pawl.core.steps.component import (
     start_failure_check,
     stop,
 )
+from pawl.core.steps.control_plane_checks import SERVING
 from pawl.core.steps.reachability import wait_for_host
 
-PARTS: frozenset[StatePart] = api_server.SERVING | etcd_health.ETCD
+PARTS: frozenset[StatePart] = SERVING | etcd_health.ETCD
 _HEALTH_PARTS: dict[str, frozenset[StatePart]] = {
     "etcd": etcd_health.ETCD,
     api_server.COMPONENT: frozenset({"api"}),
@@ -113,8 +113,7 @@ async def stop_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
         it = (await wait_for_host(ctx, host)).component(name)
         if it.state in ("down", "failed"):
             return
-        why = None if name in CONTROLLERS else stop_blocker(ctx, host, (name,))
-        await stop(ctx, host, name, it.version, why, PARTS)
+        await stop(ctx, host, name, it.version)
         if name in CONTROLLERS:
             await controllers.release_lease(ctx, name, host)
 
@@ -149,19 +148,6 @@ def _start_groups(pods: Collection[str]) -> list[list[str]]:
     """Group the static pods in the order in which they must start."""
     groups = (("etcd",), (api_server.COMPONENT,), CONTROLLERS)
     return [[name for name in group if name in pods] for group in groups]
-
-
-def stop_blocker(ctx: Context, host: str, components: Collection[str]) -> Condition:
-    """Return a check that reports why these components on the host cannot be stopped now."""
-    limit = MAX_LAG_ENTRIES
-
-    def blocker(state: ClusterState) -> str | None:
-        if "etcd" in components and (reason := etcd_health.stop_blocker(host, limit, state)):
-            return reason
-        serves = api_server.COMPONENT in components
-        return api_server.stop_blocker(host, state) if serves else None
-
-    return blocker
 
 
 async def rejoin(ctx: Context, host: str, pods: Collection[str], times: int = 3) -> None:

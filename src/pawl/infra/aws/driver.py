@@ -13,7 +13,7 @@ import anyio
 from pawl.core.model.errors import PawlError, StepFailed, Temporary
 from pawl.core.model.facts.groups import Group, GroupProblem, Machine
 from pawl.core.model.settings.groups import GroupConfig
-from pawl.core.ports.groups import LeaseCheck
+from pawl.core.ports.groups import Gate, LeaseCheck
 from pawl.infra.aws import groups, problems
 from pawl.infra.aws.api import Aws, AwsError
 from pawl.infra.aws.groups import AutoScalingGroup
@@ -41,7 +41,7 @@ class AsgDriver:
         self,
         config: GroupConfig,
         aws: Aws,
-        publish: Callable[[str], Awaitable[None]],
+        publish: Callable[[str, Gate], Awaitable[None]],
         balancer: str = "",
         problem_sources: Sequence[ProblemSource] = (),
     ) -> None:
@@ -51,14 +51,15 @@ class AsgDriver:
         self._cache = GroupCache()
         self._addresses: dict[str, str] = {}
         self._contents: dict[groups.Template, str] = {}
+        self._hooks: list[groups.LifecycleHook] = []
         self._lasting_problems: list[GroupProblem] | None = None
         """The problems that are too expensive to check at every poll."""
 
     async def describe(self, *, fresh: bool = False) -> Group:
         return await self._cache.get(lambda: self._observe(fresh=fresh), fresh=fresh)
 
-    async def publish(self, version: str) -> None:
-        await self._publish(version)
+    async def publish(self, version: str, gate: Gate) -> None:
+        await self._publish(version, gate)
         await self._cache.clear()
 
     async def hold(self) -> None:
@@ -100,9 +101,10 @@ class AsgDriver:
         await self._aws("autoscaling", "set_desired_capacity", **self._name, DesiredCapacity=size)
         await self._wait_until(lambda g: g.desired == size)
 
-    async def retire(self, machine_id: str, name: str, *, shrink: bool) -> None:
+    async def retire(self, machine_id: str, name: str, gate: Gate, *, shrink: bool) -> None:
         # The call below takes no group name, and would terminate an instance of any group.
         if (await self._read()).is_active(machine_id):
+            await gate()
             try:
                 await self._aws(
                     "autoscaling",
@@ -114,6 +116,9 @@ class AsgDriver:
                 if (await self._read()).is_active(machine_id):
                     raise
         await self._wait_until(lambda g: not g.is_active(machine_id))
+
+    async def stop(self, name: str, gate: Gate) -> None:
+        raise StepFailed(f"pawl cannot stop {name}: its Auto Scaling group would replace it.")
 
     async def console_output(self, machine_id: str) -> str:
         try:
@@ -136,8 +141,9 @@ class AsgDriver:
         unknown = {i.id for i in group.instances} - self._addresses.keys()
         self._addresses |= await groups.addresses(aws, unknown)
         if fresh or self._lasting_problems is None:
+            self._hooks = await groups.lifecycle_hooks(aws, group.name)
             self._lasting_problems = [
-                *await problems.hook_problems(aws, group),
+                *problems.hook_problems(group, self._hooks),
                 *await problems.stack_problems(aws, group),
                 *[p for source in self._problem_sources for p in await source(group.name)],
             ]
@@ -147,6 +153,7 @@ class AsgDriver:
             size=group.desired,
             revision=" ".join(sorted(f"{t.id}:{t.version}".rstrip(":") for t in current)),
             can_surge=self._config.surge,
+            hook_seconds=max((hook.timeout for hook in self._hooks), default=0.0),
             settings={
                 "max_size": str(group.max_size),
                 "suspended": " ".join(sorted(group.suspended)),
@@ -158,6 +165,7 @@ class AsgDriver:
                     address=self._addresses.get(i.id, ""),
                     outdated=self._contents[i.template] not in contents,
                     terminating=i.is_leaving,
+                    pending=i.pending_reason(self._hooks) or "",
                 )
                 for i in group.instances
             ),

@@ -26,6 +26,14 @@ class Template(msgspec.Struct, frozen=True):
     version: str = ""
 
 
+class LifecycleHook(msgspec.Struct, frozen=True, kw_only=True):
+    """A hook that delays each launch or each termination by up to `timeout` seconds."""
+
+    name: str
+    timeout: float
+    on_launch: bool
+
+
 class Instance(msgspec.Struct, frozen=True, kw_only=True):
     """An instance in an Auto Scaling group, with the template that it was launched from."""
 
@@ -37,6 +45,14 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_leaving(self) -> bool:
         return self.lifecycle.startswith(("Terminat", "Detach"))
+
+    def pending_reason(self, hooks: Iterable[LifecycleHook]) -> str | None:
+        """Return why the instance is not InService, or None. AWS can still abandon its launch."""
+        if self.lifecycle == "InService":
+            return None
+        names = [h.name for h in hooks if h.on_launch and self.lifecycle == "Pending:Wait"]
+        cause = f" until the lifecycle hook {', '.join(names)} completes" if names else ""
+        return f"instance {self.id} is in the state {self.lifecycle}{cause}."
 
 
 class AutoScalingGroup(msgspec.Struct, frozen=True, kw_only=True):
@@ -110,6 +126,19 @@ def parse(group: Mapping[str, Any]) -> AutoScalingGroup:
             if not i["LifecycleState"].startswith(("Warmed", "Terminated", "Detached"))
         ),
     )
+
+
+async def lifecycle_hooks(aws: Aws, name: str) -> list[LifecycleHook]:
+    """Fetch the lifecycle hooks of an Auto Scaling group."""
+    response = await aws("autoscaling", "describe_lifecycle_hooks", AutoScalingGroupName=name)
+    return [
+        LifecycleHook(
+            name=hook["LifecycleHookName"],
+            timeout=hook["HeartbeatTimeout"],
+            on_launch=hook.get("LifecycleTransition") == "autoscaling:EC2_INSTANCE_LAUNCHING",
+        )
+        for hook in response.get("LifecycleHooks", ())
+    ]
 
 
 async def resolve(aws: Aws, template: Template) -> Template:

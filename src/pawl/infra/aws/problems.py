@@ -10,7 +10,7 @@ import yaml
 
 from pawl.core.model.facts.groups import GroupProblem
 from pawl.infra.aws.api import Aws
-from pawl.infra.aws.groups import AutoScalingGroup
+from pawl.infra.aws.groups import AutoScalingGroup, LifecycleHook
 
 FINAL_REFRESH_STATES = ("Successful", "Failed", "Cancelled", "RollbackFailed", "RollbackSuccessful")
 """States of an instance refresh that has ended."""
@@ -90,18 +90,17 @@ async def refresh_problems(aws: Aws, group: AutoScalingGroup) -> list[GroupProbl
     return [earlier] if states else []
 
 
-async def hook_problems(aws: Aws, group: AutoScalingGroup) -> list[GroupProblem]:
+def hook_problems(group: AutoScalingGroup, hooks: list[LifecycleHook]) -> list[GroupProblem]:
     """Return a problem for each lifecycle hook, because it delays every replacement."""
-    response = await aws("autoscaling", "describe_lifecycle_hooks", AutoScalingGroupName=group.name)
     return [
         GroupProblem(
             kind="interference",
-            message=f"The lifecycle hook {hook['LifecycleHookName']} of {group.name} can delay "
-            f"each replacement by up to {hook['HeartbeatTimeout']} s.",
+            message=f"The lifecycle hook {hook.name} of {group.name} can delay "
+            f"each replacement by up to {hook.timeout:g} s.",
             remedy="Check that its handler also completes the hook for a node that is already "
-            "drained, or increase policy.timeouts.machine_ready.",
+            "drained.",
         )
-        for hook in response.get("LifecycleHooks", ())
+        for hook in hooks
     ]
 
 

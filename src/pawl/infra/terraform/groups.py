@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from pawl.core.model.facts.groups import GroupProblem, Machine
@@ -74,4 +75,19 @@ def instance_refresh_problems(plan: TerraformPlan, asg: str) -> list[GroupProble
         for r in plan.resource_changes
         if r.type == "aws_autoscaling_group" and r.change.old_value("name") == asg
         if r.change.new_value("instance_refresh")
+    ]
+
+
+def deposed_problems(plan: TerraformPlan) -> list[GroupProblem]:
+    """Return a problem for each old machine that `create_before_destroy` failed to destroy."""
+    addresses = {machine.resource for machine in plan.machines.values()}
+    return [
+        GroupProblem(
+            kind="unsafe-change",
+            message=f"The old machine {unique_id(r)} still exists, as a deposed object of "
+            f"{r.address}.",
+            remedy=f"Delete it with `terraform apply -target={shlex.quote(r.address)}`.",
+        )
+        for r in plan.resource_changes
+        if r.deposed and r.address in addresses and r.change.before
     ]

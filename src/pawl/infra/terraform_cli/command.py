@@ -16,7 +16,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from pawl.core.adapters.command_output import save_output
-from pawl.core.model.errors import PASSWORD, StepFailed, Unreachable
+from pawl.core.model.errors import PASSWORD, StepFailed, Temporary, Unreachable
 from pawl.core.model.settings.terraform import TerraformConfig
 from pawl.infra.processes import GRACE_SECONDS, DetachedRunner, capture
 from pawl.infra.terraform.plan import TerraformPlan, parse_plan
@@ -161,9 +161,14 @@ class Terraform:
         self._saved = handle, Path(name)
         return self._plan_file
 
-    async def apply(self) -> None:
-        """Apply the saved plan. Once started, the apply continues even if this process exits."""
-        flags = ("-input=false", "-no-color", f"-lock-timeout={LOCK_SECONDS}s")
+    async def apply(self, *, waits_for_lock: bool = True) -> None:
+        """Apply the saved plan. Once started, the apply continues even if this process exits.
+
+        Without `waits_for_lock`, a locked state raises `Temporary`, so that the caller repeats its
+        safety checks.
+        """
+        seconds = LOCK_SECONDS if waits_for_lock else 0
+        flags = ("-input=false", "-no-color", f"-lock-timeout={seconds}s")
         argv, file = (*self._command, "apply", *flags), str(self._plan_file)
         saved, self._saved = self._saved, None  # Terraform needs the file even if pawl exits
         code = await self.applies.run((*argv, file), self._environment)
@@ -173,7 +178,19 @@ class Terraform:
         self.discard()
         if code:
             output = self.applies.log.read_text("utf-8", "replace")
-            raise StepFailed(self._error_message("apply", output))
+            message = self._error_message("apply", output)
+            if not waits_for_lock and "Error acquiring the state lock" in output:
+                raise Temporary(message, 5.0)
+            raise StepFailed(message)
+
+    def has_replaced(self, address: str) -> bool:
+        """Return whether a running apply has destroyed a resource or created its replacement."""
+        if self.applies.finished_at() is not None:
+            return False
+        output = self.applies.log.read_text(encoding="utf-8", errors="replace")
+        return any(
+            f"\n{address}: {verb} complete" in output for verb in ("Destruction", "Creation")
+        )
 
     @property
     def _plan_file(self) -> Path:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.groups import Group, GroupProblem
 from pawl.core.model.settings.groups import GroupConfig, TerraformGroupConfig
-from pawl.core.ports.groups import LeaseCheck
+from pawl.core.ports.groups import Gate, LeaseCheck
 from pawl.infra.group_commands import GroupCommands
 from pawl.infra.terraform import groups, policy
 from pawl.infra.terraform.configuration import block_address
@@ -42,16 +42,24 @@ class TerraformDriver:
         self._lock = asyncio.Lock()
         self._cache: tuple[Group, TerraformPlan] | None = None
         self._last_apply: int | None = None
+        self._retiring = ""
+        """The ID of the machine that this driver's latest apply replaces."""
 
     async def describe(self, *, fresh: bool = False) -> Group:
-        return (await self._observe(fresh=fresh))[0]
+        group, whole = await self._observe(fresh=fresh)
+        old = group.machine(self._retiring)
+        if old and self._terraform.has_replaced(whole.machines[old.name].resource):
+            machines = (replace(m, terminating=True) if m is old else m for m in group.machines)
+            group = replace(group, machines=tuple(machines))
+            self._cache = group, whole
+        return group
 
     async def asg_problems(self, asg: str) -> Sequence[GroupProblem]:
         """Return the problems of an Auto Scaling group that the same root module declares."""
         return groups.instance_refresh_problems((await self._observe(fresh=False))[1], asg)
 
-    async def publish(self, version: str) -> None:
-        await self._commands.publish(version)
+    async def publish(self, version: str, gate: Gate) -> None:
+        await self._commands.publish(version, gate)
         await self._observe(fresh=True)
 
     async def hold(self) -> None:
@@ -63,26 +71,35 @@ class TerraformDriver:
     async def surge(self, size: int, check_lease: LeaseCheck) -> None:
         raise StepFailed(f"pawl cannot resize the group {self._group.name}: Terraform manages it.")
 
-    async def retire(self, machine_id: str, name: str, *, shrink: bool) -> None:
+    async def retire(self, machine_id: str, name: str, gate: Gate, *, shrink: bool) -> None:
         async with self._lock:
             await self._terraform.applies.wait()
+            await self._commands.wait()
             _, whole = await self._cached()
             if name not in whole.machines:
                 raise StepFailed(f"{self._config.resource} no longer declares the machine {name}.")
             try:
-                await self._replace(whole, machine_id, name)
+                await self._replace(whole, machine_id, name, gate)
             finally:
                 self._terraform.discard()
             await self._cached()
 
+    async def stop(self, name: str, gate: Gate) -> None:
+        machine = (await self._observe(fresh=False))[1].machines[name]
+        await self._commands.wait()
+        await gate()
+        await self._commands.change(self._config.stop, id=machine.id, address=machine.address)
+
     async def console_output(self, machine_id: str) -> str:
         return ""
 
-    async def _replace(self, whole: TerraformPlan, machine_id: str, name: str) -> None:
+    async def _replace(self, whole: TerraformPlan, machine_id: str, name: str, gate: Gate) -> None:
         """Replace the machine, or complete its replacement. The saved plan decides which, because
         Terraform rejects it if the state changes before the apply."""
         machine = whole.machines[name]
         plan = await self._plan(whole, name, recreate=True, save=True)
+        for problem in groups.deposed_problems(plan):
+            raise StepFailed(f"{problem.message} {problem.remedy} Then run `pawl run`.")
         old = plan.resource(machine.resource)
         is_old = old.change.before is not None and unique_id(old) == machine_id
         if is_old or old.is_incomplete:
@@ -98,11 +115,14 @@ class TerraformDriver:
                 f"Terraform's plan to replace {name} is not allowed, so nothing was applied: "
                 f"{'; '.join(blockers)}."
             )
-        if is_old and self._config.stop:
+        await gate()
+        stops = is_old and bool(self._config.stop)
+        if stops:
             await self._commands.change(
                 self._config.stop, id=old.change.old_value("id"), address=machine.address
             )
-        await self._terraform.apply()
+        self._retiring = machine_id
+        await self._terraform.apply(waits_for_lock=stops or not is_old)
 
     async def _observe(self, *, fresh: bool) -> tuple[Group, TerraformPlan]:
         if self._cache is not None and self._lock.locked() and not fresh:
@@ -146,7 +166,8 @@ class TerraformDriver:
             size=len(whole.machines),
             machines=tuple(groups.machines(whole, recreation)),
             revision=groups.revision(trial, whole.machines[first]),
-            problems=tuple(problems),
+            can_stop=bool(self._config.stop),
+            problems=(*groups.deposed_problems(whole), *problems),
         )
         return group, whole
 

@@ -16,6 +16,7 @@ from pawl.core.model.settings.add_ons import with_version
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.settings.terraform import TerraformConfig, parse_apply
+from pawl.core.ports.groups import Gate
 from pawl.infra.group_commands import GroupCommands
 from pawl.infra.terraform import policy
 from pawl.infra.terraform.machines import with_machines
@@ -36,10 +37,10 @@ class CheckedCommands(GroupCommands):
         super().__init__(group, directory, work_dir, environment)
         self._work_dir, self._config = work_dir / "publish", config
 
-    async def publish(self, version: str) -> None:
+    async def publish(self, version: str, gate: Gate) -> None:
         config, argv = self._config, with_version(self._group.publish, version)
         if (parsed := parse_apply(argv)) is None:
-            await super().publish(version)
+            await super().publish(version, gate)
             return
         root, options = (self._directory / parsed[0]).resolve(), parsed[1]
         modules = filter(None, (config.gitops.terraform, *(g.terraform for g in config.groups)))
@@ -62,6 +63,7 @@ class CheckedCommands(GroupCommands):
                         f"not allowed, so nothing was applied: {'; '.join(blockers)}. See "
                         "docs/how-to/terraform.md, then run `pawl run`."
                     )
-                await terraform.apply()
+                await gate()
+                await terraform.apply(waits_for_lock=False)
         finally:
             terraform.discard()

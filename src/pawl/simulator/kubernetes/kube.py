@@ -218,6 +218,7 @@ def _pod(p: SimPod, world: World) -> Pod:
         priority=p.priority,
         workload=world.pods.workload_of(p),
         primary=p.primary,
+        kept=p.kept,
         tolerates_cordon=p.tolerant,
         cpu=p.cpu,
         runs_to_completion=p.owner.startswith("Job/"),

@@ -72,6 +72,7 @@ class SimPod:
     revision: int = 0
     cpu: int = 100
     tolerant: bool = False
+    kept: str = ""
     running: bool = False
     """Whether the pod's containers are running even though the pod is not Ready."""
     waiting: str = ""

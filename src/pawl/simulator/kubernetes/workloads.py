@@ -19,6 +19,7 @@ from pawl.core.model.kube.facts import (
     Requirement,
     Selector,
     Service,
+    Toleration,
     Volume,
     Workloads,
 )
@@ -36,6 +37,7 @@ def _on_node(name: str) -> NodeTerm:
 def workload_facts(world: World) -> Workloads:
     pods = world.pods
     shape = PodShape(has_readiness_probe=True)
+    tolerant = PodShape(has_readiness_probe=True, tolerations=(Toleration(operator="Exists"),))
     controllers = tuple(
         Controller(
             kind=d.kind,
@@ -102,7 +104,8 @@ def workload_facts(world: World) -> Workloads:
                 node=p.node,
                 labels=labels,
                 owner=key,
-                shape=shape,
+                shape=tolerant if p.tolerant else shape,
+                kept=p.kept,
                 ready=p.ready_at <= world.now,
                 terminating=p.ends_at is not None,
                 waiting=p.waiting,

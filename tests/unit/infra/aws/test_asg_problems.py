@@ -8,6 +8,7 @@ import pytest
 
 from pawl.core.model.facts.groups import Group
 from pawl.core.model.settings.groups import GroupConfig
+from pawl.core.ports.groups import Gate
 from pawl.infra.aws.driver import AsgDriver
 from pawl.infra.aws.problems import LOGICAL_ID_TAG, STACK_TAG
 
@@ -28,7 +29,8 @@ async def describe(fields: dict[str, Any], **responses: Any) -> Group:
     async def aws(service: str, operation: str, /, **arguments: Any) -> dict[str, Any]:
         return {"AutoScalingGroups": [group], **responses}
 
-    async def publish(version: str) -> None:
+    async def publish(version: str, gate: Gate) -> None:
+        await gate()
         raise AssertionError
 
     config = GroupConfig(name="web", role="worker", asg="web")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from datetime import datetime
 
+from pawl.core.formats.workloads.collector import DO_NOT_EVICT_ANNOTATIONS
 from pawl.core.formats.workloads.pod_spec import pod_requests
 from pawl.core.model.facts.markers import (
     CORDON,
@@ -51,6 +52,7 @@ def pod_of(pod: MovingPod) -> Pod:
         workload=workload_of(pod.metadata),
         primary=has_primary_label(labels),
         finalizers=pod.metadata.finalizers or (),
+        kept=next((k for k, v in DO_NOT_EVICT_ANNOTATIONS if annotations.get(k) == v), ""),
         tolerates_cordon=any(t.tolerates(CORDON) for t in pod.spec.tolerations or ()),
         cpu=cpu,
         memory=memory,

@@ -35,6 +35,7 @@ from pawl.core.drain.execution.drain_order import (
     WorkloadDrain,
     drain_order,
 )
+from pawl.core.drain.execution.move_checks import NodePods
 from pawl.core.drain.execution.node_markers import restore_markers
 from pawl.core.drain.execution.switchovers import Switchovers
 from pawl.core.drain.execution.temporary_changes import DrainChanges
@@ -42,7 +43,8 @@ from pawl.core.drain.execution.tier_progress import TierProgress
 from pawl.core.drain.execution.unavailable_pods import MIN_READY_TIMEOUT_SECONDS
 from pawl.core.drain.planning.throttle import PodStart
 from pawl.core.drain.state.watch_cache import RECHECK, Subscription
-from pawl.core.engine.context import Context
+from pawl.core.engine import gate
+from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.errors import PawlError, StepFailed, Temporary, Unreachable
 from pawl.core.model.events import Drained, DrainTimes
 from pawl.core.model.plural import counted
@@ -75,11 +77,6 @@ class _Move:
     pod: Pod
     ready: int
     gone_at: float | None = None
-
-
-def is_deletion_waived(pod: Pod, ctx: Context) -> bool:
-    """Return whether a waiver in the plan permits deleting this pod, which has no controller."""
-    return ctx.plan.accepts("PAWL-W105", f"pod {pod.namespace}/{pod.name}", pod.uid)
 
 
 async def drain(ctx: Context, node: str, *, node_returns: bool) -> None:
@@ -121,7 +118,9 @@ class _Drain:
         self.reasons: dict[str, str] = {}
         self.moves: dict[str, _Move] = {}
         self.blocked_since: dict[str, float] = {}
-        self.restarts, self.switchovers = RollingRestarts(ctx), Switchovers(ctx, order.databases)
+        self.pods = NodePods(ctx, node, order)
+        self.restarts = RollingRestarts(ctx, self.pods.can_move)
+        self.switchovers = Switchovers(ctx, order.databases)
         self.holds_pod = False
         self.tiers = TierProgress(ctx, order, self._is_moving, node_returns)
         self.namespaces: set[str] = {key.partition("/")[0] for key in order.databases}
@@ -138,11 +137,10 @@ class _Drain:
                 self.subscription.clear()
                 ctx.safe_point()
                 await restore_markers(ctx, self.node)
-                on_node = await ctx.ports.kube.pods_on(self.node)
+                on_node = await self.pods.read()
                 pods = [p for p in on_node if not self._stays_on_node(p)]
                 self.namespaces |= {p.namespace for p in pods}
                 self.seen_uids |= {p.uid for p in pods}
-                self._reject_bare_pods(pods)
                 await self._finish_completed_moves({p.uid: p for p in pods})
                 if not pods and not self.moves:
                     await self.changes.end()
@@ -265,18 +263,6 @@ class _Drain:
             self.ctx.waiting(f"{counted(len(pods), 'pod', 'are')} left on {self.node}; {summary}")
         return "; ".join(sorted(set(reasons))) or pod_names(pods) + " did not terminate"
 
-    def _reject_bare_pods(self, pods: list[Pod]) -> None:
-        bare = [
-            p
-            for p in pods
-            if not p.owner and not p.terminating and not is_deletion_waived(p, self.ctx)
-        ]
-        if bare:
-            raise StepFailed(
-                f"{pod_names(bare)} on {self.node} has no controller to recreate it on another "
-                "node. Delete or move the pod, then run `pawl run`."
-            )
-
     # -- selecting pods ----------------------------------------------------------------------
 
     def _is_moving(self, workload: str) -> bool:
@@ -384,7 +370,7 @@ class _Drain:
     # -- evicting ----------------------------------------------------------------------------
 
     async def _evict(self, due: list[Pod]) -> None:
-        for pod, response in await evict(self.ctx, due):
+        for pod, response in await evict(self.ctx, due, self.pods.can_move):
             if response.ok:
                 for by_uid in (self.reasons, self.blocking_pdbs, self.retry_delays, self.next_try):
                     by_uid.pop(pod.uid, None)
@@ -501,24 +487,28 @@ class _EvictionRejected(Exception):
         super().__init__(answer.why)
 
 
-async def evict(ctx: Context, pods: list[Pod]) -> list[tuple[Pod, EvictionResult]]:
+async def evict(
+    ctx: Context, pods: list[Pod], can_move: gate.Check
+) -> list[tuple[Pod, EvictionResult]]:
     """Evict the pods concurrently and return each pod with the API server's response.
 
     If one request fails, the others are still awaited because they may succeed. The first permanent
     error is then raised, or else the first temporary one.
     """
     responses: list[tuple[Pod, EvictionResult]] = []
-    errors: list[PawlError] = []
+    errors: list[PawlError | Interrupted] = []
 
     async def evict_one(pod: Pod) -> None:
         try:
-            async with ctx.effect("evict", f"{pod.namespace}/{pod.name}", on_host=False):
+            async with gate.destructive(
+                ctx, "evict", f"{pod.namespace}/{pod.name}", [can_move], on_host=False
+            ):
                 answer = await ctx.ports.kube.evict(pod)
                 if not answer.ok:
                     raise _EvictionRejected(answer)
         except _EvictionRejected as refused:
             answer = refused.answer
-        except PawlError as error:
+        except (PawlError, Interrupted) as error:
             errors.append(error)
             return
         responses.append((pod, answer))
@@ -545,8 +535,8 @@ class RollingRestarts:
     drain therefore cause no second restart, and pawl needs no marker on the Deployment.
     """
 
-    def __init__(self, ctx: Context) -> None:
-        self._ctx = ctx
+    def __init__(self, ctx: Context, can_move: gate.Check) -> None:
+        self._ctx, self._can_move = ctx, can_move
         self._previous: dict[str, str] = {}
         """Each restarted Deployment's restart annotation from before the restart."""
         self._states: dict[str, tuple[object, float]] = {}
@@ -570,7 +560,7 @@ class RollingRestarts:
             raise _stalled(pod, "another client, such as a GitOps controller, reverted the restart")
         if not status.rolling and pod.uid in status.ready_uids and workload not in self._previous:
             at = datetime.fromtimestamp(ctx.ports.clock.now(), UTC).isoformat()
-            async with ctx.effect("restart", workload, on_host=False):
+            async with gate.destructive(ctx, "restart", workload, [self._can_move], on_host=False):
                 if rejection := await ctx.ports.kube.restart(workload, at):
                     raise _stalled(pod, rejection)
             self._previous[workload] = status.restarted_at

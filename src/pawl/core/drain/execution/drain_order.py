@@ -3,8 +3,8 @@
 The workloads are read after the node is cordoned, and passed to the same planner that `pawl
 check workloads` uses. Drains that begin together share the read, but each has its own plan.
 
-If a resource list cannot be read, pods are evicted in no particular order. The journal records
-every method that differs from the approved plan.
+If a resource list cannot be read and the plan has a waiver for that, pods are evicted in no
+particular order. The journal records every method that differs from the approved plan.
 """
 
 from __future__ import annotations
@@ -19,11 +19,13 @@ from msgspec.structs import replace
 from pawl.core.drain.inventory.classify import may_be_operator
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, Method
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
-from pawl.core.drain.planning.obstacles import Resolution
+from pawl.core.drain.planning.obstacles import Obstacle, Resolution
 from pawl.core.drain.planning.planner import DrainPlanner
 from pawl.core.drain.planning.restart_rules import describe_denial
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import PawlError
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.findings import Severity
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.kube.owners import BUILT_IN
 from pawl.core.model.plan import Plan
@@ -35,6 +37,9 @@ LAST_TIER = 1 << 30
 ALL_READY = 1 << 30
 """A special value for the number of Ready pods that a drain waits for. It means all desired
 replicas of the workload."""
+AWAITED_CODES = frozenset(f"PAWL-W{number}" for number in (101, 102, 103, 104, 109, 110))
+"""The blockers that depend on current readiness and capacity. The Eviction API or the drain's
+availability rules enforce them by waiting, so they do not pause a run."""
 
 
 class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
@@ -76,12 +81,19 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
 
 class DrainOrder:
     """The order in which the workloads on one node are drained, and the method for moving each
-    one. `databases` are the workloads in the cluster that can switch their primary."""
+    one. `databases` are the workloads in the cluster that can switch their primary. `blockers` are
+    the findings that would block a new plan, and `gaps` are the unreadable resource lists."""
 
     def __init__(
-        self, plan: Plan, workloads: dict[str, WorkloadDrain], databases: Collection[str] = ()
+        self,
+        plan: Plan,
+        workloads: dict[str, WorkloadDrain],
+        databases: Collection[str] = (),
+        blockers: Sequence[Obstacle] = (),
+        gaps: Sequence[Unread] = (),
     ) -> None:
         self._plan, self.workloads, self.databases = plan, workloads, databases
+        self.blockers, self.gaps = blockers, gaps
 
     def of(self, pod: Pod) -> WorkloadDrain:
         """Return the drain settings of the pod's workload.
@@ -109,22 +121,18 @@ class DrainOrder:
 
 
 async def drain_order(ctx: Context, node: str) -> DrainOrder:
-    """Read the workloads and plan the drain of one node.
-
-    If the workloads cannot be read, log the reason and evict all pods without ordering.
-    """
-    unordered = DrainOrder(ctx.plan, {})
+    """Read the workloads and plan the drain of one node."""
     try:
         facts, planner = await ctx.drains.planning.call(partial(_read_workloads, ctx), node)
     except PawlError as error:
         ctx.waiting(f"cannot determine the eviction order for {node}: {error}")
-        return unordered
+        return DrainOrder(ctx.plan, {}, gaps=[Unread(source="workloads", why=str(error))])
     if planner is None:
         ctx.waiting(
-            f"evicting the pods on {node} without ordering: "
+            f"cannot determine the eviction order for {node}: "
             f"{facts.gaps[0].source} could not be read ({facts.gaps[0].why})"
         )
-        return unordered
+        return DrainOrder(ctx.plan, {}, gaps=facts.gaps)
     move_plan = planner.plan(node)
     broken = _already_broken(move_plan, ctx)
     # No pod may have the primary label at this moment, so the plan's databases are included.
@@ -135,7 +143,13 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
         is_unplanned = drains[key].method == "restart" and key not in ctx.plan.rolling_restarts
         if is_unplanned and (denial := await ctx.ports.kube.restart_denial(key)):
             drains[key] = replace(drains[key], method="evict", why=describe_denial(denial))
-    return DrainOrder(ctx.plan, drains, {key for key in databases if broken.get(key, 2) > 1})
+    databases = {key for key in databases if broken.get(key, 2) > 1}
+    blockers = [
+        o
+        for o in move_plan.obstacles
+        if o.severity is Severity.BLOCKER and o.code not in AWAITED_CODES
+    ]
+    return DrainOrder(ctx.plan, drains, databases, blockers)
 
 
 async def _read_workloads(

@@ -254,12 +254,17 @@ def _do_not_evict(
         "Job",
         "CronJob",
     ):  # Jobs run to completion
-        yield Obstacle(
-            code="PAWL-W111",
-            workload=controller.key,
-            message=f"pod {kept.key} opts out of eviction with the annotation {kept.kept}.",
-            remedy="Move the pod at a time that suits its owner, or remove the annotation.",
-        )
+        yield opt_out_obstacle(controller.key, kept.key, kept.kept)
+
+
+def opt_out_obstacle(workload: str, pod: str, annotation: str) -> Obstacle:
+    """Return the blocker for a pod ("namespace/name") that opts out of eviction."""
+    return Obstacle(
+        code="PAWL-W111",
+        workload=workload,
+        message=f"pod {pod} opts out of eviction with the annotation {annotation}.",
+        remedy="Move the pod at a time that suits its owner, or remove the annotation.",
+    )
 
 
 def _finalizers(

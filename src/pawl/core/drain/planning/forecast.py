@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from pawl.core.drain.inventory.constraints import PASSIVE_METHODS
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.node_groups import NodeGroup, node_groups
 from pawl.core.drain.planning.obstacles import Obstacle
@@ -30,7 +31,7 @@ from pawl.core.drain.planning.scenario import (
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
-from pawl.core.model.facts.markers import is_cordoned_by_pawl
+from pawl.core.model.facts.markers import CORDON, is_cordoned_by_pawl
 from pawl.core.model.findings import Severity, Subject
 from pawl.core.model.kube.facts import ZONE, Pod, Selector, Service, Workloads
 from pawl.core.model.planned_change import PlannedChange
@@ -201,7 +202,7 @@ def _forecast(
         undrained=_downtime(move_plan, _undrained_workloads(facts, state)),
         rolling_restarts=tuple(sorted(w.key for w in moving if w.method == "restart")),
         node_groups=() if replaced else node_groups(facts, moving, bound),
-        obstacles=(*others, *services),
+        obstacles=(*others, *services, *_returning_pods(facts, nodes, moving)),
         temporary_changes=tuple(sorted(_changes_for(moving))),
         unread_objects=facts.unread,
     )
@@ -272,6 +273,25 @@ def _can_evict_unhealthy_pods(state: ClusterState, target: Target) -> bool:
     if not target.kubernetes:  # No API server is older than a kubelet.
         return any(minor >= UNHEALTHY_EVICTION_SINCE for minor in kubelets)
     return Minor.parse(target.kubernetes) >= UNHEALTHY_EVICTION_SINCE
+
+
+def _returning_pods(
+    facts: Workloads, nodes: Sequence[str], moving: Sequence[WorkloadPlan]
+) -> Iterator[Obstacle]:
+    """Yield an obstacle for each workload whose evicted pods tolerate the cordon."""
+    evicted, drained = {w.key for w in moving if w.method not in PASSIVE_METHODS}, set(nodes)
+    pods = (p for p in facts.pods if p.owner in evicted and p.node in drained)
+    for key in sorted(
+        {p.owner for p in pods if any(t.tolerates(CORDON) for t in p.shape.tolerations)}
+    ):
+        yield Obstacle(
+            code="PAWL-W130",
+            workload=key,
+            message="tolerates the cordon, so its pod can return to a drained node. A reboot, a "
+            "runtime upgrade or the machine's deletion then stops that pod without an eviction.",
+            remedy=f"To prevent that, do not tolerate the taint {CORDON.key}.",
+            severity=Severity.WARNING,
+        )
 
 
 def _zone_obstacles(

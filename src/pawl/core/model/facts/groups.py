@@ -50,6 +50,7 @@ class Machine(Fact, frozen=True, kw_only=True):
         address: Its IP address or DNS name; "" until it has one.
         outdated: Whether it was created from anything other than the current template.
         terminating: Whether its deletion has begun. It may still be running.
+        pending: Why the provider has not put it into service yet, as a sentence, or "".
         disk: Identifies the persistent data volumes that are attached to it; "" if unknown.
     """
 
@@ -58,6 +59,7 @@ class Machine(Fact, frozen=True, kw_only=True):
     address: str = ""
     outdated: bool = False
     terminating: bool = False
+    pending: str = ""
     disk: str = ""
 
     @property
@@ -75,6 +77,8 @@ class Group(Fact, frozen=True, kw_only=True):
         revision: Identifies the template that a new machine would get, with aliases such as
             `$Latest` resolved. Only a template change alters it. It is "" if unknown.
         can_surge: Whether the group can add a machine before an old one is deleted.
+        can_stop: Whether the driver can shut down a machine without deleting it.
+        hook_seconds: The time for which lifecycle hooks can delay a launch or a deletion.
         settings: The current values of the settings that `GroupDriver.hold` and `surge` change,
             apart from the size. Only the driver interprets them. They contain no secrets.
     """
@@ -85,6 +89,8 @@ class Group(Fact, frozen=True, kw_only=True):
     machines: tuple[Machine, ...] = ()
     revision: str = ""
     can_surge: bool = False
+    can_stop: bool = False
+    hook_seconds: float = 0.0
     settings: dict[str, str] = {}
     problems: tuple[GroupProblem, ...] = ()
 
@@ -112,6 +118,7 @@ class Replacement(Fact, frozen=True, kw_only=True):
         step: The ID of the step that began it.
         machine: The machine to delete.
         node: The name of that machine's node, if it has one.
+        kubelet: Identifies the kubelet that reported that node before the deletion.
         backend: The name of that machine in the API load balancer, if it has one.
         etcd_data: That machine's `Host.etcd_data`, if pawl could read it over SSH.
         surge: Whether pawl raised the group's size for the successor.
@@ -125,6 +132,7 @@ class Replacement(Fact, frozen=True, kw_only=True):
     step: str
     machine: Machine
     node: str = ""
+    kubelet: str = ""
     backend: str = ""
     etcd_data: str = ""
     surge: bool = False

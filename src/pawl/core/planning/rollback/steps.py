@@ -58,6 +58,7 @@ from pawl.core.planning.restarts import with_api_downtime
 from pawl.core.planning.rollback.paths import NOTHING, steps_to_undo
 from pawl.core.planning.rollback.undo import StepRollback, runs_source
 from pawl.core.preflight import canary
+from pawl.core.preflight.deletions import ETCD_LOCATION, unfinished_replacements
 
 PREFIX = "rollback/"
 
@@ -219,12 +220,16 @@ def _plan(
     draft.add(
         "verify", VerifyUpgrade(), why="Verifies that every component runs its previous version."
     )
+    # The gate checks a rollback's evictions and deletions against its own findings.
+    waived = (f for f in plan.findings if f.waived and f.code.startswith(("PAWL-W", ETCD_LOCATION)))
+    replaced = {s.action.group for s in plan.steps if isinstance(s.action, GroupAction)}
+    unfinished = unfinished_replacements(state, replaced)
     rollback = Plan(
         cluster=plan.cluster,
         target=draft.target,
         source=source_of(state),
         origin=Origin(run=view.run, to_step=kept),
-        findings=warnings,
+        findings=(*warnings, *waived, *(f for f in unfinished if f.severity is Severity.WARNING)),
         hooks=used_hooks(draft.steps, config),
         pace=config.policy.pace,
         rolling_restarts=plan.rolling_restarts,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from pawl.core.model.conditions import Unknown, Violated
 from pawl.core.model.facts import flags, machines
 from pawl.core.model.facts.groups import Group, ProblemKind
 from pawl.core.model.findings import Finding, Subject, finding
@@ -12,6 +13,7 @@ from pawl.core.model.settings.terraform import parse_apply
 from pawl.core.model.version import Minor
 from pawl.core.preflight import quorum, skew
 from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.deletions import runs_no_etcd, unfinished_replacements
 
 _PROBLEM_CODES: dict[ProblemKind, str] = {
     "rollout-active": "G001",
@@ -63,7 +65,7 @@ def replaceable(facts: Facts) -> Iterator[Finding]:
 
 
 def _obstacles(facts: Facts, group: Group) -> Iterator[tuple[str, str]]:
-    state, names = facts.state, [m.name for m in group.active]
+    state = facts.state
     if group.role == "etcd":
         if not all(m.keeps_name for m in group.machines):
             yield (
@@ -75,11 +77,8 @@ def _obstacles(facts: Facts, group: Group) -> Iterator[tuple[str, str]]:
                 "has fewer than three etcd members, so a replacement would break quorum.",
                 f"Add members, or {_IN_PLACE}.",
             )
-    elif stacked := [n for n in names if state.member(n) or state.installed(n, "etcd").pod]:
-        yield (
-            f"runs etcd on {abbreviate(stacked)}, and a replacement would lose that member.",
-            f"Remove the group from pawl.yaml, and {_IN_PLACE}.",
-        )
+    elif isinstance(stacked := runs_no_etcd(state, group, group.active), Violated):
+        yield stacked.reason, f"Remove the group from pawl.yaml, and {_IN_PLACE}."
     if group.role != "control-plane":
         return
     if others := [a.host for a in state.api_servers if not machines.group_of(state, a.host)]:
@@ -240,3 +239,32 @@ def maintenance(facts: Facts) -> Iterator[Finding]:
                     f"cannot run the hook {hook.name}, because pawl has no SSH access to it.",
                     "Set `run_on: workstation`, or limit the hook's `pools`.",
                 )
+
+
+@check(
+    G030="a group's machines may run etcd",
+    G031="an earlier run left a replacement unfinished",
+    G032="pawl may be unable to stop an etcd machine with the wrong disk",
+)
+def deletions(facts: Facts) -> Iterator[Finding]:
+    state, replaced = facts.state, facts.replaced_groups()
+    yield from unfinished_replacements(state, {g.name for g in replaced})
+    for group in replaced:
+        verdict = runs_no_etcd(state, group, group.active)
+        if isinstance(verdict, Unknown) and not state.etcd_access:
+            yield finding(
+                "G030",
+                _subject(group),
+                f"{verdict.reason} Deleting such machines can destroy the cluster's data.",
+                "Add the `etcd` section to pawl.yaml. Waive this finding only if etcd runs "
+                "elsewhere, or if each new machine takes over the old one's member, as in kOps.",
+            )
+        if group.role == "etcd" and not group.can_stop:
+            yield finding(
+                "G032",
+                _subject(group),
+                "has no stop command. If a new machine starts with the wrong data disk, pawl can "
+                "stop its member only over SSH, which a new host key prevents.",
+                "Set the group's `terraform.stop`, or be ready to stop the machine yourself.",
+                warn=True,
+            )

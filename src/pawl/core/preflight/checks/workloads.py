@@ -52,7 +52,9 @@ def obstacles(facts: Facts) -> Iterator[Finding]:
         or markers.has_deletion_taint(n)
         for n in facts.state.nodes
     )
-    for o in facts.moves.obstacles:
+    reboots = (facts.target.reboot or facts.config.policy.reboot) != "never"
+    stops_pods = reboots or facts.target.containerd or facts.replaced_groups()
+    for o in (o for o in facts.moves.obstacles if stops_pods or o.code != "PAWL-W130"):
         if o.code == "PAWL-W117" and not is_explained and _kubeadm_upgrades(facts, o.workload):
             message = (
                 f"{o.message} The plan upgrades this add-on, and its rollout could not complete."

@@ -8,11 +8,15 @@ from contextlib import asynccontextmanager
 from msgspec.structs import replace
 
 from pawl.core.drain.execution.node_markers import observe_nodes
+from pawl.core.engine import gate
 from pawl.core.engine.context import Context
 from pawl.core.model.actions.action import is_unread
+from pawl.core.model.conditions import Verdict
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, GroupProgress, Machine, Replacement
+from pawl.core.ports.groups import Gate
+from pawl.core.steps.groups import ownership
 
 
 class GroupControl:
@@ -25,6 +29,7 @@ class GroupControl:
             )
         self.name, self.driver = name, ctx.ports.groups[name]
         self._ctx, self._step = ctx, step or ctx.step.id
+        self._verified: set[str] = set()
 
     @property
     def progress(self) -> GroupProgress:
@@ -40,6 +45,19 @@ class GroupControl:
         """Return the step's replacement, between `begin` and `end`."""
         assert self.unfinished is not None
         return self.unfinished
+
+    async def describe(self, *, fresh: bool = False) -> Group:
+        """Return the driver's listing. Raises `Temporary` unless it belongs to this cluster."""
+        group = await self.driver.describe(fresh=fresh)
+        if not any(m.id in self._verified for m in group.machines):
+            gate.enforce(self._ctx, await ownership.belongs_to_cluster(self._ctx, group))
+        self._verified.update(m.id for m in group.active)
+        return group
+
+    async def is_authorized(self) -> Verdict:
+        """Check that the group is this cluster's, and that the run may delete the recorded
+        machine."""
+        return ownership.is_authorized(self._ctx, await self.describe(), self.record)
 
     async def _store(self, change: Callable[[GroupProgress], GroupProgress]) -> None:
         await self._ctx.fence.store_progress(self.name, change)
@@ -59,10 +77,10 @@ class GroupControl:
         async with self._ctx.resize_lock:
             if size := self.progress.requested_size:
                 # The Lease is not trusted to request more than one machine.
-                if (await self.driver.describe()).size == size - 1:
+                if (await self.describe()).size == size - 1:
                     await self._resize(size)
                 await self._store(lambda p: replace(p, requested_size=0))
-            yield await self.driver.describe()
+            yield await self.describe()
 
     async def _resize(self, size: int) -> None:
         try:
@@ -92,6 +110,7 @@ class GroupControl:
             return replace(progress, replacements=(*others, record), requested_size=size)
 
         async with self._exclusive() as group:
+            ownership.select_for_deletion(self._ctx, machine)
             await self._store(add)
 
     async def end(self, *, keep_surge: bool = False) -> None:
@@ -138,17 +157,18 @@ class GroupControl:
             if len(group.active) < group.size:
                 await self._resize(group.size - 1)
 
-    async def retire(self) -> None:
+    async def retire(self, before_change: Gate) -> None:
         """Delete the recorded machine, which also ends the surge."""
         record = self.record
         async with self._exclusive() as group:
             shrink = record.surge and (record.discarding or group.size > self.progress.size)
-            async with self._ctx.effect("retire-machine", record.machine.name, on_host=False):
-                await self.driver.retire(record.machine.id, record.machine.name, shrink=shrink)
+            old = record.machine
+            await self.driver.retire(old.id, old.name, before_change, shrink=shrink)
 
     async def hold(self) -> None:
         """Save the group's settings, and suspend its own automation."""
-        if settings := self.progress.settings or (await self.driver.describe()).settings:
+        group = await self.describe()
+        if settings := self.progress.settings or group.settings:
             await self._store(lambda p: replace(p, settings=p.settings or settings))
             async with self._ctx.effect("hold-group", self.name, on_host=False):
                 await self.driver.hold()
@@ -157,6 +177,7 @@ class GroupControl:
         """Restore the saved settings. They stay saved during a surge, which can keep the driver
         from restoring the maximum size."""
         if settings := self.progress.settings:
+            await self.describe()
             async with self._ctx.effect("restore-group", self.name, on_host=False):
                 await self.driver.restore(settings, self.progress.peak_size)
             await self._store(

@@ -9,9 +9,11 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from pawl.core.engine import gate
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import Refused, StepFailed, Unreachable
-from pawl.core.model.facts.groups import Machine, Replacement
+from pawl.core.model.facts.groups import Machine
+from pawl.core.steps.groups.control import GroupControl
 
 
 async def read_identity(ctx: Context, host: str) -> str | None:
@@ -33,13 +35,13 @@ def is_same_directory(before: str, after: str) -> bool:
 class DiskCheck:
     """Compares the new machine of one replacement with the old one, at each poll."""
 
-    def __init__(self, ctx: Context, record: Replacement) -> None:
-        self._ctx, self._record = ctx, record
+    def __init__(self, ctx: Context, control: GroupControl) -> None:
+        self._ctx, self._control, self._record = ctx, control, control.record
         self._booted_at: dict[str, float] = {}
 
     async def failure(self, new: Machine) -> str | None:
         """Return why the machine cannot become the member, or None if it still can. If it has other
-        data and accepts SSH, also stop etcd on it."""
+        data, also stop it."""
         ctx, old, name = self._ctx, self._record, f"etcd member {new.name}"
         member = ctx.state.member(new.name)
         endpoint = member.endpoint if member else ""
@@ -52,7 +54,7 @@ class DiskCheck:
         elif endpoint == "foreign":
             mismatch = "came back with another member ID or cluster ID, so it lacks its data disk"
         if mismatch:
-            is_stopped = data is not None and await self._stop(new.name)
+            is_stopped = await self._stop(new.name, has_ssh=data is not None)
             return (
                 f"{name} {mismatch}. {'pawl stopped it' if is_stopped else 'Stop it now'}, because "
                 "a member without its Raft log can lose acknowledged writes."
@@ -75,10 +77,22 @@ class DiskCheck:
             "needs longer, increase `policy.timeouts.member_healthy`."
         )
 
-    async def _stop(self, host: str) -> bool:
-        ctx = self._ctx
+    async def _stop(self, host: str, *, has_ssh: bool) -> bool:
+        """Stop the member over SSH, or else shut down its machine. Return whether that worked."""
+        ctx, control = self._ctx, self._control
+        conditions, seconds = [control.is_authorized], ctx.timeouts.member_healthy
         with suppress(Unreachable, StepFailed):
-            async with ctx.effect("stop-member", host, on_host=False) as epoch:
-                await ctx.ports.runtime.stop(host, "etcd", ctx.timeouts.member_healthy, epoch)
-            return True
+            if has_ssh:
+                async with gate.destructive(
+                    ctx, "stop-member", host, conditions, on_host=False
+                ) as permit:
+                    await ctx.ports.runtime.stop(host, "etcd", seconds, permit.epoch)
+                return True
+        with suppress(Unreachable, StepFailed):
+            if (await control.describe()).can_stop:
+                async with gate.deferred(
+                    gate.destructive(ctx, "stop-member", host, conditions, on_host=False)
+                ) as before_change:
+                    await control.driver.stop(host, before_change)
+                return True
         return False

@@ -13,18 +13,20 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from pawl.core.engine import gate
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.actions.groups import SUCCESSORS
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
-from pawl.core.model.errors import NEXT_ACTION, StepFailed, Temporary, UnexpectedState, Unreachable
+from pawl.core.model.conditions import HOLDS
+from pawl.core.model.errors import NEXT_ACTION, StepFailed, UnexpectedState, Unreachable
 from pawl.core.model.facts import machines, markers
 from pawl.core.model.facts.groups import Machine
 from pawl.core.model.plural import counted
 from pawl.core.steps import nodes
 from pawl.core.steps.cordons import NodeQuarantined, set_scale_down
 from pawl.core.steps.daemonsets import record_daemonsets
-from pawl.core.steps.groups import retirement, successor, template
+from pawl.core.steps.groups import ownership, retirement, successor, template
 from pawl.core.steps.groups.control import GroupControl, observe_cluster
 from pawl.core.steps.groups.successor import POLL_SECONDS, BadMachine
 
@@ -74,17 +76,17 @@ class MachineReplacement:
             await self._taint_old_nodes()
         if await retirement.is_active(control):
             await retirement.leave_service(ctx, action)
-            if surge and not control.record.retiring:
-                await self._require_healthy_api_successor()
+            # A drained API server must not wait. If the gate refuses, it returns to service.
+            if surge and action.role == "worker" and not control.record.retiring:
                 await successor.wait_until_healthy(ctx, action, control)
             if not control.record.retiring:
-                group = await control.driver.describe(fresh=bool(action.node) and not surge)
+                group = await control.describe(fresh=bool(action.node) and not surge)
                 template.require_published(ctx, action, group)
         was_gone = not await retirement.is_active(control)
         await retirement.delete(ctx, action, control)
         if not surge:
             note = await self._verify_successor()
-        new = (await control.driver.describe()).machine(control.record.successor)
+        new = (await control.describe()).machine(control.record.successor)
         if new and (node := (await observe_cluster(ctx)).node_on(new.name)):
             await set_scale_down(ctx, node.name, disabled=False)
         if was_gone and await control.has_surplus():
@@ -94,17 +96,6 @@ class MachineReplacement:
         else:
             await control.end()
         return note
-
-    async def _require_healthy_api_successor(self) -> None:
-        """Retry the step if the new control plane machine has failed since the old one was drained,
-        so that the old API server serves during the wait."""
-        if self._action.role != "control-plane":
-            return
-        new, state = await self._control.successor(), await observe_cluster(self._ctx)
-        if new is None:
-            raise Temporary(f"the new machine of group {self._action.group} is gone.", 1.0)
-        if reason := successor.unhealthy_reason("control-plane", new.name, state):
-            raise Temporary(reason, 1.0)
 
     async def _verify_successor(self) -> str:
         ctx, action = self._ctx, self._action
@@ -120,7 +111,7 @@ class MachineReplacement:
         if action.role != "worker":
             return
         group, source = (
-            await self._control.driver.describe(),
+            await self._control.describe(),
             template.publication(ctx, action).source,
         )
         old = machines.remaining(await observe_cluster(ctx), group, source, action.target)
@@ -137,7 +128,7 @@ class MachineReplacement:
         rollback = rollback if action.changes_version and not self._ctx.is_reverting else ""
         if control.record.surge:
             await self.revert(has_failed=True)
-            template.require_published(self._ctx, action, await control.driver.describe())
+            template.require_published(self._ctx, action, await control.describe())
             outcome = "pawl reverted the surge, and the old machines keep serving."
             remedy = "Fix the template" if action.canary else "Fix the cause"
         else:
@@ -178,6 +169,8 @@ class MachineReplacement:
             await control.cancel_launch()
             await control.end()
             return
+        if ownership.is_selected(ctx, control.record.machine):
+            ownership.select_for_deletion(ctx, new)
         await control.update(machine=new, node="", backend="", discarding=True, retiring=False)
         action = replace(self._action, maintenance=NO_MAINTENANCE) if has_failed else self._action
         await discard(self._step_ctx, action, control)
@@ -186,6 +179,7 @@ class MachineReplacement:
 async def discard(ctx: Context, action: ReplaceMachine, control: GroupControl) -> None:
     """Drain and delete the surplus machine that `control` has recorded. If it cannot be drained,
     an abort keeps it."""
+    await gate.require(ctx, control.is_authorized)
     new: Machine = control.record.machine
     node = (await observe_cluster(ctx)).node_on(new.name)
     action = replace(action, machine=new.id, host=new.name, node=node.name if node else "")
@@ -204,7 +198,7 @@ async def discard(ctx: Context, action: ReplaceMachine, control: GroupControl) -
 async def untaint_group(ctx: Context, control: GroupControl) -> None:
     """Remove pawl's taint from the group's nodes."""
     state = await observe_cluster(ctx)
-    for machine in (await control.driver.describe()).active:
+    for machine in (await control.describe()).active:
         if node := state.node_on(machine.name):
             await nodes.remove_upgrade_taint(ctx, node)
 
@@ -226,8 +220,12 @@ async def settle_replacements(ctx: Context, *, surges_only: bool = False) -> lis
 
 
 async def _settle(ctx: Context, control: GroupControl) -> str:
-    record, group = control.record, await control.driver.describe()
+    record, group = control.record, await control.describe()
     host, size = record.machine.name, control.progress.size
+    verdict = await control.is_authorized()
+    if verdict != HOLDS and ctx.view().aborted:
+        return f"Ignored the replacement of {host}, which this run did not begin."
+    gate.enforce(ctx, verdict)
     planned = (s.action for s in ctx.plan.steps)
     hooks = (
         a.maintenance for a in planned if isinstance(a, ReplaceMachine) and a.group == group.name
@@ -252,6 +250,6 @@ async def _settle(ctx: Context, control: GroupControl) -> str:
         await discard(ctx, action, control)
     else:
         await MachineReplacement(ctx, action, control).revert()
-    extra = 0 if control.progress.replacements else (await control.driver.describe()).size - size
+    extra = 0 if control.progress.replacements else (await control.describe()).size - size
     kept = f" Group {group.name} keeps {counted(extra, 'additional machine')}." if extra > 0 else ""
     return f"Canceled the replacement of {host}.{kept}"

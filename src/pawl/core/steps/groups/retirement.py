@@ -2,25 +2,33 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 
-from pawl.core.drain.execution.drain import is_deletion_waived
 from pawl.core.drain.execution.node_markers import observe_nodes
-from pawl.core.engine.context import Context
+from pawl.core.engine import gate
+from pawl.core.engine.concurrent import with_background_task
+from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.actions.controllers import CONTROLLERS
-from pawl.core.model.errors import StepFailed, Temporary
-from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.conditions import HOLDS, Verdict, Violated
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.facts.groups import Replacement
 from pawl.core.model.plural import counted
 from pawl.core.ports.watch import WatchedVolume, WatchEvent
-from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
 from pawl.core.steps import api_server, etcd_health, nodes
 from pawl.core.steps.controllers import release_lease
 from pawl.core.steps.cordons import uncordon
 from pawl.core.steps.groups.control import GroupControl, observe_cluster
+from pawl.core.steps.groups.deletion_checks import is_unused, machine_conditions
 from pawl.core.steps.groups.successor import POLL_SECONDS, unhealthy_reason
-from pawl.core.steps.node_checks import DRAINED, require_drained, require_no_local_data
+from pawl.core.steps.node_checks import DRAINED, has_no_local_data, has_no_pods
+
+LOST_SECONDS = 90.0
+"""How long pawl waits for the Node of a vanished machine to stop reporting. Kubernetes detects that
+after 40 to 50 s (--node-monitor-grace-period)."""
 
 VOLUME_DETACH_SECONDS = 300.0
 """Timeout for all volumes to detach from a node before its machine is deleted."""
@@ -28,7 +36,7 @@ VOLUME_DETACH_SECONDS = 300.0
 
 async def is_active(control: GroupControl) -> bool:
     """Return whether the machine to delete exists and its deletion has not begun."""
-    machine = (await control.driver.describe()).machine(control.record.machine.id)
+    machine = (await control.describe()).machine(control.record.machine.id)
     return machine is not None and not machine.terminating
 
 
@@ -38,11 +46,11 @@ async def leave_service(ctx: Context, action: ReplaceMachine, *, has_served: boo
     Pods on a NotReady node block this step if the machine `has_served`, since they may be running.
     """
     if action.node and (node := (await observe_nodes(ctx)).node(action.node)):
-        await require_no_local_data(ctx, node.name)
+        await gate.require(ctx, partial(has_no_local_data, ctx, node.name))
         if node.ready or ctx.has_reached(DRAINED):
             await nodes.drain_with_hooks(ctx, action, required=action.on_control_plane)
         elif has_served:
-            await _require_no_pods(ctx, node.name)
+            await gate.require(ctx, partial(has_no_pods, ctx, node.name))
         await _wait_for_detach(ctx, node.name)
     if action.role == "etcd":
         members = (await etcd_health.observe_members(ctx)).voters
@@ -63,67 +71,104 @@ async def return_to_service(ctx: Context, action: ReplaceMachine) -> None:
         await uncordon(ctx, action.node)
 
 
-def _deletion_blocker(action: ReplaceMachine, state: ClusterState) -> str | None:
-    """Return why deleting the machine now would endanger etcd's quorum or the API, or None."""
-    if action.role == "etcd":
-        return etcd_health.stop_blocker(action.host, MAX_LAG_ENTRIES, state)
-    server = state.api_server(action.host)
-    if server is None or not server.ready:
-        return None
-    if state.group(action.group) is None:
-        return f"group {action.group} could not be read."
-    for group in (g for g in state.groups if g.role == "control-plane"):
-        if sum(state.api_server(m.name) is not None for m in group.active) < group.size:
-            return f"group {group.name} lacks a machine, so {action.host} must keep running."
-    return api_server.stop_blocker(action.host, state)
-
-
 async def delete(ctx: Context, action: ReplaceMachine, control: GroupControl) -> None:
-    """Check again that the machine is out of service, and delete it with its Node object and its
-    load balancer backend. This also completes an interrupted deletion."""
+    """Delete the machine, and then its Node object and its load balancer backend. This also
+    completes an interrupted deletion. If the driver refuses, the machine returns to service."""
     was_retiring = control.record.retiring
-    if await is_active(control):
-        if node := (await observe_cluster(ctx)).node_on(action.host):
-            if node.name != action.node:
-                await control.update(node=node.name)
-                raise Temporary(f"node {node.name} has just registered, and needs a drain.", 0.0)
-            await require_no_local_data(ctx, node.name)
-            if node.ready or ctx.has_reached(DRAINED):
-                await require_drained(ctx, action)
-            elif not control.record.discarding:
-                await _require_no_pods(ctx, node.name)
-        if reason := _deletion_blocker(action, await observe_cluster(ctx)):
-            raise Temporary(reason, 5.0)
-        entry = ctx.state.balancer_member(action.host)
-        await control.update(
-            retiring=True,
-            node=action.node,
-            backend=entry.name if entry else "",
-        )
-        if node and control.record.machine.keeps_name and not control.record.surge:
-            await _delete_node(ctx, node.name)  # The successor must not inherit this Node.
-    else:
-        await control.update(retiring=True)
+    if was_retiring and control.record.surge and not control.record.discarding:
+        await control.successor()  # The group may have replaced it since the last attempt.
+
+    async def retire() -> None:
+        async with gate.deferred(_deletion(ctx, action, control)) as before_change:
+            await control.retire(before_change)
+
+    async def release_name_early() -> None:
+        while control.record.machine.keeps_name and action.node:
+            await ctx.sleep(POLL_SECONDS)
+            with suppress(StepFailed, Unreachable):  # It is repeated after the driver returns.
+                if not await is_active(control):
+                    return await _release_node_name(ctx, control)
+
     try:
         if not control.record.failed:
-            await control.retire()
+            await with_background_task(release_name_early, retire)
     except StepFailed as error:
         is_refusal = not (was_retiring or isinstance(error, Temporary)) and await is_active(control)
         if is_refusal and not unhealthy_reason(
             action.role, action.host, await observe_cluster(ctx)
         ):
             await control.update(retiring=False)
+            if not ctx.has_reached(DRAINED):  # Otherwise, its hooks may have decommissioned it.
+                await return_to_service(ctx, action)
         raise
+    if not control.record.retiring:
+        if await is_active(control):
+            raise Temporary(f"the driver did not find machine {action.host}.", POLL_SECONDS)
+        await control.update(retiring=True)
+    with suppress(Temporary, Unreachable):  # The only API server may be down.
+        await _release_node_name(ctx, control)
     await ctx.until(
         partial(_shutdown_blocker, action, control.record),
-        seconds=ctx.timeouts.machine_ready,
+        seconds=ctx.timeouts.machine_ready + (await control.describe()).hook_seconds,
         every=POLL_SECONDS,
         interruptible=True,
     )
+    await _release_node_name(ctx, control)
     if action.role == "control-plane" and not control.record.machine.keeps_name:
         for name in CONTROLLERS:  # The other instances need not wait for the Lease to expire.
             await release_lease(ctx, name, control.record.node or action.host)
     await remove_leftovers(ctx, control, control.record.node, control.record.backend)
+
+
+@asynccontextmanager
+async def _deletion(
+    ctx: Context, action: ReplaceMachine, control: GroupControl
+) -> AsyncIterator[None]:
+    """Record the deletion in the Lease, and pass the gate. A refusal withdraws the record."""
+    before, is_permitted = control.record, False
+    conditions = machine_conditions(ctx, action, control)
+    if before.machine.keeps_name and not await is_active(control):
+        conditions = [control.is_authorized]  # The driver only completes the replacement.
+    if not before.retiring:
+        if not before.discarding:
+            ctx.safe_point()  # The driver's preparation can take minutes.
+        entry, node = ctx.state.balancer_member(action.host), ctx.state.node(action.node)
+        await control.update(
+            retiring=True,
+            node=action.node,
+            kubelet=_kubelet_of(node) if node else "",
+            backend=entry.name if entry else "",
+        )
+    try:
+        async with gate.destructive(ctx, "retire-machine", action.host, conditions, on_host=False):
+            is_permitted = True
+            yield
+    except (StepFailed, Unreachable, Interrupted):
+        if not is_permitted:
+            await control.update(retiring=before.retiring)
+        raise
+
+
+def _kubelet_of(node: Node) -> str:
+    """Return a value that changes when another machine's kubelet takes over the Node."""
+    return f"{node.machine_id} {node.boot_id} {node.kubelet}"[:200]
+
+
+async def _release_node_name(ctx: Context, control: GroupControl) -> None:
+    """Delete the Node of a deleted machine before a successor of the same name can inherit its
+    labels and provider ID. After that, the Node is kept, because a kubelet registers only once."""
+    record = control.record
+    if record.surge or not (record.machine.keeps_name and record.node) or await is_active(control):
+        return
+
+    async def is_old() -> Verdict:
+        node = (await observe_nodes(ctx)).node(record.node)
+        if node and _kubelet_of(node) == record.kubelet:
+            return HOLDS
+        return Violated(f"node {record.node} no longer belongs to the old machine.")
+
+    if await is_old() == HOLDS:
+        await _delete_node(ctx, record.node, is_old)
 
 
 def _shutdown_blocker(
@@ -143,10 +188,19 @@ def _shutdown_blocker(
 
 async def remove_leftovers(ctx: Context, control: GroupControl, node: str, backend: str) -> None:
     """Delete a Node object and a load balancer backend, unless an existing host uses them."""
-    group, state = await control.driver.describe(), await observe_cluster(ctx)
+    group, state = await control.describe(), await observe_cluster(ctx)
     hosts = {m.name for m in group.active} | {h.name for h in state.hosts if h.group != group.name}
     if node and (found := (await observe_nodes(ctx)).node(node)) and found.host not in hosts:
-        await _delete_node(ctx, node)
+
+        async def blocker() -> str | None:
+            ctx.safe_point()
+            is_running = isinstance(await is_unused(ctx, node), Violated)
+            return f"node {node} is still running without its group." if is_running else None
+
+        if await ctx.poll(blocker, LOST_SECONDS, POLL_SECONDS) and ctx.view().aborted:
+            return
+        if ctx.state.node(node):
+            await _delete_node(ctx, node)
     balancer = ctx.ports.balancer
     if balancer is None or not backend:
         return
@@ -155,25 +209,10 @@ async def remove_leftovers(ctx: Context, control: GroupControl, node: str, backe
             await balancer.remove(backend, epoch)
 
 
-async def _delete_node(ctx: Context, name: str) -> None:
-    async with ctx.effect("delete-node", name, on_host=False):
+async def _delete_node(ctx: Context, name: str, *conditions: gate.Check) -> None:
+    unused = partial(is_unused, ctx, name)
+    async with gate.destructive(ctx, "delete-node", name, [unused, *conditions], on_host=False):
         await ctx.ports.kube.delete_node(name)
-
-
-async def _require_no_pods(ctx: Context, name: str) -> None:
-    """Fail if a NotReady node still has pods, because they may still be running.
-
-    Unmanaged pods are allowed if the plan has a waiver for them.
-    """
-    pods = await ctx.ports.kube.pods_on(name)
-    moving = [
-        p for p in pods if not p.stays_on_node and (p.owner or not is_deletion_waived(p, ctx))
-    ]
-    if moving:
-        raise StepFailed(
-            f"node {name} is not Ready and still has {counted(len(moving), 'pod')}, which may "
-            "still be running. Recover or delete the node, then run `pawl run`."
-        )
 
 
 async def _wait_for_detach(ctx: Context, name: str) -> None:

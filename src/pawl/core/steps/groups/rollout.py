@@ -6,6 +6,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from pawl.core.engine import gate
 from pawl.core.engine.context import Condition, Context
 from pawl.core.model.actions import PublishTemplate, ReplaceMachine, VerifyGroup
 from pawl.core.model.actions.groups import IMAGES, GroupAction
@@ -23,7 +24,7 @@ from pawl.core.steps.groups.replacement import (
     settle_replacements,
     untaint_group,
 )
-from pawl.core.steps.node_checks import require_no_local_data
+from pawl.core.steps.node_checks import has_no_local_data
 
 
 @performs(PublishTemplate)
@@ -46,6 +47,8 @@ async def replace_machine(action: ReplaceMachine, ctx: Context) -> str:
     control = GroupControl(ctx, action.group)
     if action.on_control_plane:
         await settle_replacements(ctx)
+    if control.unfinished:
+        await gate.require(ctx, control.is_authorized)
     if control.unfinished and control.record.discarding:
         await discard(ctx, action, control)
     record = control.unfinished
@@ -67,7 +70,7 @@ async def replace_machine(action: ReplaceMachine, ctx: Context) -> str:
 
 async def _begin(ctx: Context, action: ReplaceMachine, control: GroupControl) -> None:
     """Record the replacement of the step's machine, unless there is no machine to replace."""
-    group = await control.driver.describe(fresh=True)
+    group = await control.describe(fresh=True)
     await observe_cluster(ctx)
     if control.unfinished:  # A failed machine is replaced once its template has been fixed.
         failed = group.machine(control.record.successor)
@@ -80,7 +83,7 @@ async def _begin(ctx: Context, action: ReplaceMachine, control: GroupControl) ->
     if not successor.unhealthy_reason(action.role, old.name, ctx.state):
         await _wait_for(ctx, partial(_driver_blocker, group.name))
     if node := ctx.state.node_on(old.name):
-        await require_no_local_data(ctx, node.name)
+        await gate.require(ctx, partial(has_no_local_data, ctx, node.name))
     await control.hold()
     data = await etcd_disk.read_identity(ctx, old.name) if action.role == "etcd" else None
     await control.begin(old, node.name if node else "", surge=action.surge, etcd_data=data or "")
@@ -116,7 +119,7 @@ async def verify_group(action: VerifyGroup, ctx: Context) -> str:
     await settle_replacements(ctx)
     control, late = GroupControl(ctx, action.group), 0
     while True:
-        group = await control.driver.describe()
+        group = await control.describe()
         await observe_cluster(ctx)
         old = [control.record.machine] if control.unfinished else _old_machines(ctx, action, group)
         if not old:

@@ -108,12 +108,14 @@ async def wait_until_healthy(
     """Wait until the replacement has a healthy new machine, and return that machine.
 
     Raises:
-        BadMachine: There is none after `timeouts.machine_ready`, or it differs from the plan.
+        BadMachine: There is none after `timeouts.machine_ready` and the timeout of the lifecycle
+            hooks, or it differs from the plan.
     """
-    deadline = ctx.now() + ctx.timeouts.machine_ready
+    seconds = ctx.timeouts.machine_ready + (await control.describe()).hook_seconds
+    deadline = ctx.now() + seconds
     # After a failure, the operator may have rebuilt the member and made a new plan.
     is_rebuilt = control.record.failed and not action.target
-    disk = DiskCheck(ctx, control.record) if action.role == "etcd" and not is_rebuilt else None
+    disk = DiskCheck(ctx, control) if action.role == "etcd" and not is_rebuilt else None
     while True:
         ctx.safe_point()
         new, state = await control.successor(), await ctx.observe()
@@ -126,10 +128,11 @@ async def wait_until_healthy(
             image = image_mismatch(state, new.name) if checks_images else None
             if image and not new.keeps_name:  # The mirror pods of a reused node name linger.
                 raise BadMachine(image)
-            if not (reason := unhealthy_reason(action.role, new.name, state) or image):
+            reasons = (unhealthy_reason(action.role, new.name, state) or image, new.pending)
+            if not (reason := " ".join(filter(None, reasons))):
                 return new
         if ctx.now() >= deadline:
-            raise BadMachine(f"{reason} pawl waited for {ctx.timeouts.machine_ready:.0f} s.")
+            raise BadMachine(f"{reason} pawl waited for {seconds:.0f} s.")
         ctx.waiting(str(reason))
         await ctx.sleep(POLL_SECONDS)
 

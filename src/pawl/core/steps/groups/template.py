@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
+
+from pawl.core.engine import gate
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import PublishTemplate
 from pawl.core.model.actions.groups import REVISION, GroupAction
-from pawl.core.model.errors import StepFailed, Temporary
+from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
+from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.groups import Group
 from pawl.core.model.plan import Step
@@ -44,16 +48,18 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
             f"the publish command of group {name} differs from the approved one. Restore it and "
             "run `pawl run`, or run `pawl runs abort` and create a new plan."
         )
-    span = skew.api_range(await ctx.observe())
-    if action.role == "worker" and (span is None or span[0] < Minor.parse(action.target)):
-        raise Temporary(f"not every API server is new enough for kubelet {action.target}.", 5.0)
-    before = await control.driver.describe()
+    can_publish = partial(_can_publish, ctx, action, control)
+    await gate.require(ctx, can_publish)
+    before = await control.describe()
     others = await _other_revisions(ctx, action)
     other_machines = await _other_machines(ctx, action)
     if action.command:
         await control.restore()  # The command may change the same settings.
-        async with ctx.effect("publish", f"{name} {action.target}", on_host=False):
-            await control.driver.publish(action.target)
+        target = f"{name} {action.target}"
+        async with gate.deferred(
+            gate.destructive(ctx, "publish", target, [can_publish], on_host=False)
+        ) as before_change:
+            await control.driver.publish(action.target, before_change)
     group = await control.driver.describe(fresh=True)
     if lost := sorted({m.id for m in before.active} - {m.id for m in group.active}):
         raise StepFailed(
@@ -98,6 +104,17 @@ async def _other_machines(
         if action.command and name != action.group
         for machine in (await driver.describe(fresh=fresh)).active
     }
+async def _can_publish(ctx: Context, action: PublishTemplate, control: GroupControl) -> Verdict:
+    """Check that the group is this cluster's, and that new workers satisfy the skew policy."""
+    await control.describe()
+    span = skew.api_range(await ctx.observe())
+    if action.role != "worker":
+        return HOLDS
+    if span is None:
+        return Unknown("the versions of the API servers could not be read.")
+    if span[0] < Minor.parse(action.target):
+        return Violated(f"not every API server is new enough for kubelet {action.target}.")
+    return HOLDS
 
 
 async def _other_revisions(ctx: Context, action: PublishTemplate) -> dict[str, str]:

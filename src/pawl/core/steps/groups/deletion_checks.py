@@ -1,0 +1,102 @@
+"""The conditions for deleting a machine, and for deleting its Node."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from pawl.core.drain.execution.node_markers import observe_nodes
+from pawl.core.engine.context import Context
+from pawl.core.engine.gate import Check
+from pawl.core.model.actions import ReplaceMachine
+from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated, violated_if
+from pawl.core.preflight.deletions import ETCD_LOCATION, runs_no_etcd
+from pawl.core.steps import control_plane_checks, node_checks
+from pawl.core.steps.groups.control import GroupControl, observe_cluster
+from pawl.core.steps.groups.successor import unhealthy_reason
+
+
+def machine_conditions(ctx: Context, action: ReplaceMachine, control: GroupControl) -> list[Check]:
+    """Return the conditions for deleting the existing machine that `control` has recorded."""
+    conditions: list[Check] = [control.is_authorized, partial(_is_empty, ctx, action, control)]
+    if action.node:
+        conditions.append(partial(node_checks.has_no_local_data, ctx, action.node))
+    if action.role == "etcd":
+        return [*conditions, *control_plane_checks.stop_conditions(ctx, action.host, ["etcd"])]
+    conditions += [partial(_has_no_member, ctx, action), partial(_has_successor, ctx, control)]
+    if action.role == "control-plane":
+        conditions.append(partial(_keeps_api, ctx, action, control))
+    return conditions
+
+
+async def _is_empty(ctx: Context, action: ReplaceMachine, control: GroupControl) -> Verdict:
+    """Observe the cluster, and check that the machine has no node or a drained one."""
+    state = await observe_cluster(ctx)
+    if not state.nodes and action.role != "etcd" and len(ctx.plan.source.placement) > 1:
+        return Unknown("the API lists no nodes.")
+    node = state.node_on(action.host) or state.node(action.node)
+    if node is None:
+        return await node_checks.has_no_pods(ctx, action.node) if action.node else HOLDS
+    if node.name != action.node:
+        await control.update(node=node.name)
+        return Violated(f"node {node.name} has just registered, and needs a drain.")
+    if node.ready or ctx.has_reached(node_checks.DRAINED):
+        return await node_checks.is_drained(ctx, action)
+    return HOLDS if control.record.discarding else await node_checks.has_no_pods(ctx, node.name)
+
+
+async def _has_no_member(ctx: Context, action: ReplaceMachine) -> Verdict:
+    """Check in the latest observation that no etcd member runs on the machine."""
+    group, subject = ctx.state.group(action.group), f"group {action.group}"
+    if group is None:
+        return Unknown(f"{subject} could not be read.")
+    match runs_no_etcd(ctx.state, group, [m for m in group.machines if m.id == action.machine]):
+        case Violated(reason):
+            return Violated(f"{subject} {reason} Run `pawl runs abort`.", "fail")
+        case Unknown(reason) if not ctx.plan.accepts(ETCD_LOCATION, subject):
+            return Unknown(f"{subject} {reason}")
+    return HOLDS
+
+
+async def _has_successor(ctx: Context, control: GroupControl) -> Verdict:
+    """Check in the latest observation that the machine that a surge added is still healthy."""
+    record, group = control.record, await control.describe()
+    if not record.surge or record.discarding:
+        return HOLDS
+    new = group.machine(record.successor)
+    if new is None or new.terminating:
+        return Violated(f"the new machine of group {group.name} is gone.")
+    return violated_if(new.pending or unhealthy_reason(group.role, new.name, ctx.state))
+
+
+async def _keeps_api(ctx: Context, action: ReplaceMachine, control: GroupControl) -> Verdict:
+    """Check that the other API servers serve. One is enough if this one is already down."""
+    host = action.host
+    verdict = await control_plane_checks.can_stop(ctx, host, [control_plane_checks.API_SERVER])
+    state, record = ctx.state, control.record
+    others = [a.host for a in state.api_servers if a.host != host]
+    if (others or record.surge or record.discarding) and not any(map(state.is_serving, others)):
+        return Violated(f"no other API server is serving, so {host} must keep running.")
+    if not any(a.host == host and a.ready for a in state.api_servers):
+        return HOLDS if others else verdict
+    for name in (g.name for g in ctx.ports.config.groups if g.role == "control-plane"):
+        if (group := state.group(name)) is None:
+            return Unknown(f"group {name} could not be read.")
+        if sum(state.api_server(m.name) is not None for m in group.active) < group.size:
+            return Violated(f"group {name} lacks a machine, so {host} must keep running.")
+    return verdict
+
+
+async def is_unused(ctx: Context, name: str) -> Verdict:
+    """Check that a Node is drained or has stopped reporting. A machine that its group no longer
+    lists may only have been detached, and still run its pods."""
+    node = (await observe_nodes(ctx)).node(name)
+    if node is None:
+        return Unknown(f"the API does not list node {name}.")
+    is_closed = node.unschedulable or not node.ready
+    if node.is_lost or (is_closed and not await node_checks.new_pods(ctx, name)):
+        return HOLDS
+    return Violated(
+        f"Node {name} is still running, but its group no longer lists its machine. Attach the "
+        "machine again, or drain and delete the node. Then run `pawl run`.",
+        "pause",
+    )
