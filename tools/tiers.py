@@ -280,6 +280,7 @@ SHARDS = {
         suites=(
             Suite("simulator", ("tests/slow/test_support_matrix.py", "tests/slow/test_churn.py")),
             Suite("errors", ("tests/slow/test_error_sweep.py",)),
+            Suite("gate", ("tests/slow/test_gate_sweep.py",)),
         ),
         artifacts="",
     ),

@@ -89,7 +89,12 @@ async def test_node_that_received_pods_is_drained_again(
         world.nodes[NODE].unschedulable = is_cordoned_again
 
     def record(effect: Effect) -> None:
-        if arrived and effect.name == disruption and NODE in effect.target:
+        if (
+            arrived
+            and effect.name == disruption
+            and NODE in effect.target
+            and "first" not in effect.target
+        ):
             disrupted.append((world.nodes[NODE].unschedulable, pods_on(world, NODE)))
 
     world.on("after", "run-hook", f"first {NODE}", uncordon)

@@ -88,9 +88,11 @@ async def test_upgrade_without_etcd_access_takes_and_promises_no_snapshot() -> N
     session = cluster.session()
     session.observer, session.etcd = WithoutEtcd(session.observer), None
     state = await session.observer.observe()
-    upgrade = planner.plan(
-        state, Target(kubernetes="1.37.0"), cluster.config, waivers=[SKEW_WAIVER]
-    )
+    target = Target(kubernetes="1.37.0")
+    with pytest.raises(Refused, match="PAWL-G017 group control-plane: may run etcd"):
+        planner.plan(state, target, cluster.config, waivers=[SKEW_WAIVER])
+    elsewhere = replace(SKEW_WAIVER, code="PAWL-G017", subject="group control-plane")
+    upgrade = planner.plan(state, target, cluster.config, waivers=[SKEW_WAIVER, elsewhere])
     own_plans.remember(session, upgrade)
     assert "PAWL-H052" in {finding.code for finding in upgrade.findings}
     assert not any("snapshot" in step.rollback.description for step in upgrade.steps)

@@ -17,6 +17,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
+from msgspec.structs import replace
+
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import FileChecksums, Host
@@ -461,5 +463,8 @@ class World:
             self._skew_seen = seen
             workers = (n for n, h in self.hosts.items() if h.roles == ("worker",))
             unneeded = {name: Host(name=name, address="") for name in workers}
-            broken.extend(skew.skew_violations(snapshot(self, reuse=unneeded)))
+            state = snapshot(self, reuse=unneeded)
+            # The Node of a deleted machine has no kubelet.
+            nodes = tuple(n for n in state.nodes if n.host in self.hosts)
+            broken.extend(skew.skew_violations(replace(state, nodes=nodes)))
         return broken

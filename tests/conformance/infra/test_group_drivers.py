@@ -115,3 +115,13 @@ async def test_surge_is_idempotent_and_leaves_no_trace(connect: Connect) -> None
     after = await connect().describe()
     assert after.active == tuple(m for m in surged.active if m != old)
     assert (after.size, after.settings, after.revision) == (3, before.settings, before.revision)
+
+
+async def test_nothing_changes_if_the_gate_refuses(connect: Connect) -> None:
+    before = await connect().describe()
+    old = before.machines[0]
+    with pytest.raises(Fenced):
+        await connect().publish(NEW, lose_lease)
+    with pytest.raises(Fenced):
+        await connect().retire(old.id, old.name, lose_lease, shrink=False)
+    assert await connect().describe() == before

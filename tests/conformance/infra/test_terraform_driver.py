@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shlex
@@ -187,3 +188,39 @@ async def test_publish_applies_a_template_but_not_the_machines(module: Module) -
     assert "9.9.9" in (root / "terraform.tfstate").read_text()
     assert module.ids() == ids
     assert not list(root.glob("pawl/**/pawl-plan-*"))
+
+
+async def test_gate_follows_the_plan_and_the_deletion_is_visible_during_the_apply(
+    module: Module, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    driver, old, stopped = module.driver(stop=STOP), module.ids()[1], module.directory / "stopped"
+    monkeypatch.setenv("HANGS", "aws_instance")
+    monkeypatch.setenv("HUNG", "")
+    seen = []
+
+    async def gate() -> None:
+        is_planned = any(f.stat().st_size for f in module.directory.glob("pawl/pawl-plan-*"))
+        seen.append((is_planned, stopped.exists(), len((await driver.describe()).active)))
+
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(lambda: driver.retire(old, "etcd-1", gate, shrink=False))
+        while not os.environ["HUNG"]:
+            await anyio.sleep(0.05)
+        terminating = [m.id for m in (await driver.describe()).machines if m.terminating]
+        monkeypatch.delenv("HANGS")
+    assert (seen, terminating) == ([(True, False, 3)], [old])
+    await driver.stop("etcd-1", checkpoint)
+    assert stopped.read_text().split()[::2] == [old, module.ids()[1]]
+
+
+async def test_deposed_machine_is_reported(module: Module) -> None:
+    file = module.directory / "terraform.tfstate"
+    state = json.loads(file.read_text())
+    instances = next(r["instances"] for r in state["resources"] if r["type"] == "aws_instance")
+    attributes = {**instances[1]["attributes"], "id": "i-old"}
+    instances.append({**instances[1], "deposed": "0000abcd", "attributes": attributes})
+    file.write_text(json.dumps(state))
+    driver = module.driver()
+    assert "i-old still exists" in (await driver.describe()).problems[0].message
+    with pytest.raises(StepFailed, match="i-old still exists"):
+        await driver.retire("i-old", "etcd-1", checkpoint, shrink=False)

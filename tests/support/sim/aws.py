@@ -67,6 +67,9 @@ class SimAsg:
     """The health check type. With "ELB", the group terminates instances that receive no traffic."""
     hook: float = 0.0
     """Seconds for which a lifecycle hook delays each termination."""
+    launch_hook: float = 0.0
+    """The timeout of a lifecycle hook that holds the instances in `pending`."""
+    pending: set[str] = field(default_factory=set)
     refresh: str = ""
     """The status of the group's most recent instance refresh, if any."""
 
@@ -229,7 +232,11 @@ class SimAws:
             "Instances": [
                 {
                     "InstanceId": host,
-                    "LifecycleState": "Terminating" if host in asg.terminating else "InService",
+                    "LifecycleState": "Terminating"
+                    if host in asg.terminating
+                    else "Pending:Wait"
+                    if host in asg.pending
+                    else "InService",
                     "LaunchTemplate": template(revision),
                 }
                 for host, revision in revisions.items()
@@ -251,9 +258,19 @@ class SimAws:
         return {"LaunchTemplateVersions": [{"LaunchTemplateData": {"UserData": Versions[0]}}]}
 
     def _describe_lifecycle_hooks(self, AutoScalingGroupName: str) -> Answer:
-        seconds = self.groups[AutoScalingGroupName].hook
-        hook = {"LifecycleHookName": "drain", "HeartbeatTimeout": seconds}
-        return {"LifecycleHooks": [hook] if seconds else []}
+        asg = self.groups[AutoScalingGroupName]
+        hooks = (("drain", "TERMINATING", asg.hook), ("join", "LAUNCHING", asg.launch_hook))
+        return {
+            "LifecycleHooks": [
+                {
+                    "LifecycleHookName": name,
+                    "LifecycleTransition": f"autoscaling:EC2_INSTANCE_{event}",
+                    "HeartbeatTimeout": seconds,
+                }
+                for name, event, seconds in hooks
+                if seconds
+            ]
+        }
 
     def _describe_auto_scaling_instances(self, InstanceIds: list[str]) -> Answer:
         return {"AutoScalingInstances": [{"AutoScalingGroupName": "api"}]}

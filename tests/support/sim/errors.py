@@ -129,7 +129,9 @@ async def _run_until(
     return await run_plan(cluster, plan, hook=hook, stop=stop, listener=Listener())
 
 
-async def healthy_effects(cluster: SimCluster, plan: Plan) -> AsyncIterator[tuple[Checkpoint, Effect]]:
+async def healthy_effects(
+    cluster: SimCluster, plan: Plan
+) -> AsyncIterator[tuple[Checkpoint, Effect]]:
     """Yield each effect of the healthy run, with the latest checkpoint before it."""
     outcome, recorder = "interrupted", EffectRecorder()
     start = await _checkpoint(cluster)

@@ -30,8 +30,8 @@ WAIVABLE_EXCEPTIONS = (
     "PAWL-H061",
     "PAWL-C010",
     "PAWL-G008",
-    "PAWL-G030",
-    "PAWL-G031",
+    "PAWL-G017",
+    "PAWL-G018",
     "PAWL-W000",
     "PAWL-W105",
     "PAWL-W106",
@@ -42,7 +42,7 @@ WAIVABLE_EXCEPTIONS = (
 """Finding codes that can be waived although they start with one of `UNWAIVABLE_PREFIXES`. The
 operator may know more about a host or binary than pawl can observe, and a workload's owner decides
 which pods and data may be lost."""
-DATA_LOSS_CODES = ("PAWL-G030", "PAWL-G031", "PAWL-W000", "PAWL-W105", "PAWL-W106")
+DATA_LOSS_CODES = ("PAWL-G017", "PAWL-G018", "PAWL-W000", "PAWL-W105", "PAWL-W106")
 """The findings whose waiver lets a run delete pods or data permanently. A waiver of PAWL-W000 does
 so by skipping the search for local volumes."""
 UNUSED, EXPIRED = "PAWL-K004", "PAWL-K005"

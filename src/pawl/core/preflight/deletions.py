@@ -14,7 +14,7 @@ from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plural import abbreviate
 
-ETCD_LOCATION, UNFINISHED = "PAWL-G030", "PAWL-G031"
+ETCD_LOCATION, UNFINISHED = "PAWL-G017", "PAWL-G018"
 
 
 def runs_no_etcd(state: ClusterState, group: Group, machines: Collection[Machine]) -> Verdict:

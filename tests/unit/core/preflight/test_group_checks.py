@@ -91,3 +91,21 @@ def test_wrapped_terraform_apply_is_announced() -> None:
     conf = config(WORKERS)
     group = replace(conf.groups[0], publish=("env", "AWS_PROFILE=prod", "terraform", "apply"))
     assert blocking(WORKERS, PATCH, replace(conf, groups=(group,))) == {"G020": False}
+@pytest.mark.parametrize(
+    ("endpoint", "is_blocked"),
+    [("192.0.2.9", False), ("192.0.2.1", True), ("127.0.0.1", True), ("etcd.example", True)],
+)
+def test_control_plane_that_may_run_unobserved_etcd_needs_a_waiver(
+    endpoint: str, is_blocked: bool
+) -> None:
+    state = edits.machines(ALL, "control-plane", {"cp-1"}, address="192.0.2.1")
+    flags = (f"--etcd-servers=https://{endpoint}:2379",)
+    for server in state.api_servers:
+        state = edits.installed(state, server.host, "kube-apiserver", flags=flags)
+    state = replace(state, members=(), etcd_access=False)
+    assert blocking(state, PATCH).get("G017", False) is is_blocked
+
+
+def test_etcd_group_without_a_stop_command_is_reported() -> None:
+    state = replace(ALL, groups=tuple(replace(g, can_stop=False) for g in ALL.groups))
+    assert blocking(state, ETCD) == {"G019": False}

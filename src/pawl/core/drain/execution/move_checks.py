@@ -33,15 +33,15 @@ class NodePods:
 
     async def read(self) -> Sequence[Pod]:
         """List the node's pods."""
-        self._pods = await self._ctx.ports.kube.pods_on(self._node)
-        self._listed_at = self._ctx.now()
+        began = self._ctx.now()
+        self._pods, self._listed_at = await self._ctx.ports.kube.pods_on(self._node), began
         return self._pods
 
     async def can_move(self) -> Verdict:
         """Check that no pod on the node has a blocker for which the plan lacks a waiver."""
-        ctx, order = self._ctx, self._order
+        ctx, order, began = self._ctx, self._order, self._ctx.now()
         async with self._listing:
-            if ctx.now() - self._listed_at > MAX_LIST_AGE_SECONDS:
+            if began - self._listed_at > MAX_LIST_AGE_SECONDS:
                 await self.read()
         pods = [p for p in self._pods if not (p.stays_on_node or p.terminating)]
         if bare := [p for p in pods if not p.owner and not is_deletion_waived(p, ctx)]:

@@ -285,7 +285,7 @@ def _returning_pods(
         {p.owner for p in pods if any(t.tolerates(CORDON) for t in p.shape.tolerations)}
     ):
         yield Obstacle(
-            code="PAWL-W130",
+            code="PAWL-W125",
             workload=key,
             message="tolerates the cordon, so its pod can return to a drained node. A reboot, a "
             "runtime upgrade or the machine's deletion then stops that pod without an eviction.",

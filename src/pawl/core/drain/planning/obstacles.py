@@ -49,7 +49,7 @@ CODES: dict[str, str] = {
     "PAWL-W122": "a broken StatefulSet pod keeps later pods from restarting",
     "PAWL-W123": "a requested move method cannot be used",
     "PAWL-W124": "a restarted pod may be Ready only as the leader",
-    "PAWL-W130": "a pod can return to a drained node",
+    "PAWL-W125": "a pod can return to a drained node",
 }
 """The title of each finding code that `pawl check workloads` reports. The codes are described in
 docs/reference/findings.md."""

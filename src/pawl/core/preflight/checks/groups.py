@@ -242,9 +242,9 @@ def maintenance(facts: Facts) -> Iterator[Finding]:
 
 
 @check(
-    G030="a group's machines may run etcd",
-    G031="an earlier run left a replacement unfinished",
-    G032="pawl may be unable to stop an etcd machine with the wrong disk",
+    G017="a group's machines may run etcd",
+    G018="an earlier run left a replacement unfinished",
+    G019="pawl may be unable to stop an etcd machine with the wrong disk",
 )
 def deletions(facts: Facts) -> Iterator[Finding]:
     state, replaced = facts.state, facts.replaced_groups()
@@ -253,7 +253,7 @@ def deletions(facts: Facts) -> Iterator[Finding]:
         verdict = runs_no_etcd(state, group, group.active)
         if isinstance(verdict, Unknown) and not state.etcd_access:
             yield finding(
-                "G030",
+                "G017",
                 _subject(group),
                 f"{verdict.reason} Deleting such machines can destroy the cluster's data.",
                 "Add the `etcd` section to pawl.yaml. Waive this finding only if etcd runs "
@@ -261,7 +261,7 @@ def deletions(facts: Facts) -> Iterator[Finding]:
             )
         if group.role == "etcd" and not group.can_stop:
             yield finding(
-                "G032",
+                "G019",
                 _subject(group),
                 "has no stop command. If a new machine starts with the wrong data disk, pawl can "
                 "stop its member only over SSH, which a new host key prevents.",

@@ -54,7 +54,7 @@ def obstacles(facts: Facts) -> Iterator[Finding]:
     )
     reboots = (facts.target.reboot or facts.config.policy.reboot) != "never"
     stops_pods = reboots or facts.target.containerd or facts.replaced_groups()
-    for o in (o for o in facts.moves.obstacles if stops_pods or o.code != "PAWL-W130"):
+    for o in (o for o in facts.moves.obstacles if stops_pods or o.code != "PAWL-W125"):
         if o.code == "PAWL-W117" and not is_explained and _kubeadm_upgrades(facts, o.workload):
             message = (
                 f"{o.message} The plan upgrades this add-on, and its rollout could not complete."
