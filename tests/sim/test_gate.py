@@ -5,7 +5,6 @@ tests/slow/test_gate_sweep.py injects every fault at every action of every scena
 
 from __future__ import annotations
 
-from pawl.core.model.settings.pace import Pace
 from typing import Any
 
 import anyio
@@ -15,6 +14,7 @@ from pawl.core.model.errors import Refused, StepFailed
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.facts.groups import GroupProgress, Replacement
 from pawl.core.model.plan import Target
+from pawl.core.model.settings.pace import Pace
 from pawl.core.model.waivers import Waiver
 from pawl.core.ports.groups import Gate
 from pawl.core.ports.lease import LeaseRecord

@@ -21,7 +21,7 @@ from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.engine.runner import StopRequest
 from pawl.core.model.errors import Fenced, StepFailed, Unreachable
-from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.facts.cluster import ClusterState, Node, Unread
 from pawl.core.model.facts.groups import Group
 from pawl.core.model.plan import Plan, Target
 from pawl.simulator.cluster import SimCluster
@@ -96,6 +96,8 @@ def _foreign(item: Any) -> Any:
     """Return a fact with the identifiers of another cluster."""
     if isinstance(item, Group):
         return replace(item, machines=tuple(map(_foreign, item.machines)))
+    if isinstance(item, Node):
+        return Node(name=f"other-{item.name}", kubelet=item.kubelet, ready=True)
     names = ["member_id"] if hasattr(item, "member_id") else ["id", "name", "host"]
     return replace(item, **{n: f"other-{getattr(item, n)}" for n in names if hasattr(item, n)})
 

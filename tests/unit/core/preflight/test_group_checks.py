@@ -91,6 +91,8 @@ def test_wrapped_terraform_apply_is_announced() -> None:
     conf = config(WORKERS)
     group = replace(conf.groups[0], publish=("env", "AWS_PROFILE=prod", "terraform", "apply"))
     assert blocking(WORKERS, PATCH, replace(conf, groups=(group,))) == {"G020": False}
+
+
 @pytest.mark.parametrize(
     ("endpoint", "is_blocked"),
     [("192.0.2.9", False), ("192.0.2.1", True), ("127.0.0.1", True), ("etcd.example", True)],

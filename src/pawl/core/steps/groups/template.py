@@ -104,6 +104,8 @@ async def _other_machines(
         if action.command and name != action.group
         for machine in (await driver.describe(fresh=fresh)).active
     }
+
+
 async def _can_publish(ctx: Context, action: PublishTemplate, control: GroupControl) -> Verdict:
     """Check that the group is this cluster's, and that new workers satisfy the skew policy."""
     await control.describe()
