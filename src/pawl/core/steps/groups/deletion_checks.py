@@ -31,8 +31,9 @@ def machine_conditions(ctx: Context, action: ReplaceMachine, control: GroupContr
 async def _is_empty(ctx: Context, action: ReplaceMachine, control: GroupControl) -> Verdict:
     """Observe the cluster, and check that the machine has no node or a drained one."""
     state = await observe_cluster(ctx)
-    if not state.nodes and action.role != "etcd" and len(ctx.plan.source.placement) > 1:
-        return Unknown("the API lists no nodes.")
+    has_nodes = any(n.host for n in state.nodes)
+    if not has_nodes and action.role != "etcd" and len(ctx.plan.source.placement) > 1:
+        return Unknown("the API lists none of this cluster's nodes.")
     node = state.node_on(action.host) or state.node(action.node)
     if node is None:
         return await node_checks.has_no_pods(ctx, action.node) if action.node else HOLDS

@@ -128,8 +128,15 @@ async def wait_until_healthy(
             image = image_mismatch(state, new.name) if checks_images else None
             if image and not new.keeps_name:  # The mirror pods of a reused node name linger.
                 raise BadMachine(image)
-            reasons = (unhealthy_reason(action.role, new.name, state) or image, new.pending)
-            if not (reason := " ".join(filter(None, reasons))):
+            reason = unhealthy_reason(action.role, new.name, state) or image
+            if (
+                not reason
+                and action.role != "etcd"
+                and action.node
+                and state.node_on(new.name) is None
+            ):
+                reason = f"machine {new.name} has not registered a node."
+            if not (reason := " ".join(filter(None, (reason, new.pending)))):
                 return new
         if ctx.now() >= deadline:
             raise BadMachine(f"{reason} pawl waited for {seconds:.0f} s.")
