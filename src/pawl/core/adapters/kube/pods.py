@@ -31,6 +31,7 @@ def workload_of(meta: MetaPart) -> str:
 
 
 def pod_of(pod: MovingPod) -> Pod:
+    annotated = (pod.metadata.annotations or {}).items()
     owner = pod.metadata.controller
     labels = pod.metadata.labels or {}
     cpu, memory, _, _ = pod_requests(pod.spec)
@@ -52,7 +53,7 @@ def pod_of(pod: MovingPod) -> Pod:
         workload=workload_of(pod.metadata),
         primary=has_primary_label(labels),
         finalizers=pod.metadata.finalizers or (),
-        kept=next((k for k, v in DO_NOT_EVICT_ANNOTATIONS if annotations.get(k) == v), ""),
+        kept=next((k for k, v in DO_NOT_EVICT_ANNOTATIONS if (k, v) in annotated), ""),
         tolerates_cordon=any(t.tolerates(CORDON) for t in pod.spec.tolerations or ()),
         cpu=cpu,
         memory=memory,
