@@ -345,6 +345,8 @@ async def roll_back(
         f"If pawl stops after the outage has begun, run: pawl etcd restore {shlex.quote(str(file))}"
     )
     return await run(session, prepared, report)
+
+
 async def _require_control(guard: Fence, hosts: set[str]) -> None:
     """Check the Lease and every host again before the outage begins, because the upload of the
     snapshot can take minutes. A restore has no plan or journal, so this replaces the gate."""

@@ -152,7 +152,10 @@ async def _reboot(ctx: Context, action: NodeAction, boot_id: str) -> None:
     name, is_requested, began = action.on(ctx.state), False, ctx.now()
     found, components = await wait_for_host(ctx, name), action.maintenance.components
     running = tuple(c for c in components if found.component(c).state not in ("down", "failed"))
-    conditions = [partial(is_drained, ctx, action), *stop_conditions(ctx, name, running)]
+    conditions: list[gate.Check] = [
+        partial(is_drained, ctx, action),
+        *stop_conditions(ctx, name, running),
+    ]
 
     async def request() -> None:
         async with gate.destructive(
