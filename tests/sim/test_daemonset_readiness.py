@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from pawl.app.operator_commands import accept_regressions
 from pawl.core.model.events import RunEnded, StepDone, Waiting
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.findings import finding
 from pawl.core.model.plan import Plan
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import DaemonSet
@@ -19,7 +18,14 @@ from support.groups import replacing
 from support.sim.clusters import FAST_POLICY, fast_cluster, prepare_node_upgrade
 from support.sim.group_runs import At, complete, target_for
 from support.sim.groups import grouped
-from support.sim.harness import RUN, plan_with_drain_forecast, resume, run_plan, virtual
+from support.sim.harness import (
+    RUN,
+    plan_with_drain_forecast,
+    resume,
+    run_plan,
+    virtual,
+    waiving_unread,
+)
 
 DEADLINE = 40.0
 
@@ -137,8 +143,7 @@ async def test_zero_timeout_skips_the_check_and_unreadable_daemonsets_are_report
     assert not [n for n in notes(cluster) if "DaemonSet" in n]
     cluster, plan = with_daemons()
     cluster.world.pods.unread = (Unread(source="DaemonSet", why="forbidden"),)
-    known = finding("W000", "workloads of DaemonSet", "could not be read.", "", warn=True)
-    plan = replace(plan, findings=(known,))
+    plan = waiving_unread(plan, "DaemonSet")
     result = await run_plan(cluster, plan)
     assert result.outcome == "done", result.why
     assert all("DaemonSets could not be determined (DaemonSet)" in n for n in notes(cluster))

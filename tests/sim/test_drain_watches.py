@@ -29,7 +29,15 @@ from support.sim.clusters import (
     prepare_node_upgrade,
     with_dependency_chain,
 )
-from support.sim.harness import RUN, build_plan, plan_with_drain_forecast, resume, run_plan, virtual
+from support.sim.harness import (
+    RUN,
+    build_plan,
+    plan_with_drain_forecast,
+    resume,
+    run_plan,
+    virtual,
+    waiving_unread,
+)
 
 
 def after_first_eviction(cluster: SimCluster, then: Callable[[World], None]) -> None:
@@ -250,7 +258,8 @@ async def test_drain_waits_for_a_running_job_without_a_timeout(ready: bool, read
     world.later(duration / 2, lambda: remaining.extend(
         p.name for p in world.pods.pods.values() if p.node == "worker-2"
     ))  # fmt: skip
-    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    plan = waiving_unread(build_plan(cluster, prepare_node_upgrade(cluster)), "ConfigMap")
+    result = await run_plan(cluster, plan)
     assert result.outcome == "done", result.why
     assert result.at > done
     assert remaining == ["backup-1"], "the Job should not delay other pods"
@@ -532,7 +541,7 @@ async def test_machine_is_removed_only_after_its_volumes_detach() -> None:
     result = await run_plan(cluster, plan_with_drain_forecast(cluster, target))
     assert result.outcome == "done", result.why
     gone = next(
-        c.at for c in cluster.world.changes if (c.verb, c.target) == ("delete-node", "worker-1")
+        c.at for c in cluster.world.changes if (c.verb, c.target) == ("remove-machine", "worker-1")
     )
     assert 0 <= gone - detached_at[0] < 1.0
 

@@ -15,7 +15,13 @@ from pawl.core.model.settings.pace import Pace
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
 from support.sim.clusters import FAST_POLICY, prepare_node_upgrade, with_dependency_chain
-from support.sim.harness import build_plan, plan_with_drain_forecast, run_plan, virtual
+from support.sim.harness import (
+    build_plan,
+    plan_with_drain_forecast,
+    run_plan,
+    virtual,
+    waiving_unread,
+)
 
 
 @virtual
@@ -87,7 +93,8 @@ async def test_pods_are_evicted_one_at_a_time_when_workload_data_is_incomplete()
     for deployment in cluster.world.pods.deployments:
         deployment.minimum = None
     cluster.world.pods.unread = (Unread(source="Service", why="forbidden"),)
-    result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    plan = waiving_unread(build_plan(cluster, prepare_node_upgrade(cluster)), "Service")
+    result = await run_plan(cluster, plan)
     assert result.outcome == "done", result.why
     assert cluster.world.pods.lowest == {"front": 5, "back": 2, "store": 2}
 

@@ -24,6 +24,7 @@ from support.sim.harness import (
     run_plan,
     versions,
     virtual,
+    waiving_unread,
 )
 from support.sim.rollouts import nodes_in_progress, zoned_cluster
 
@@ -105,7 +106,7 @@ async def test_concurrency_stays_within_the_spare_capacity(cpu: int, peak: int) 
 async def test_concurrent_drains_move_one_replica_at_a_time_if_workloads_are_unreadable() -> None:
     policy = replace(FAST_POLICY, limits=LimitConfig(max_unavailable=2))
     cluster = zoned_cluster(4, "a", policy, [Deployment(namespace="shop", name="web", replicas=4)])
-    plan, pods = plan_for(cluster), cluster.world.pods
+    plan, pods = waiving_unread(plan_for(cluster), "Service list"), cluster.world.pods
 
     def make_unreadable(_: World) -> None:
         pods.unread = (Unread(source="Service list", why="timed out"),)

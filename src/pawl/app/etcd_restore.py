@@ -274,14 +274,14 @@ async def run(session: Session, prepared: PreparedRestore, report: Report) -> Re
     split = [order.operation for order in steps].index("verify")
     serving = {(s.host, API_SERVER) for s in state.api_servers if s.ready and attempt.verified}
     async with _exclusive(session, state, report) as guard:
-        first_stop = next((order for order in steps if order.operation == "stop"), None)
+        stops = [s for s in steps[:split] if s.operation == "stop" and s.component not in WORKER]
 
         async def perform(order: RestoreStep) -> str:
             message = restore_procedure.describe(order)
             try:
                 async with _progress(message, report):
-                    if order is first_stop:
-                        await _require_control(guard, {s.host for s in steps[:split]})
+                    if order is stops[0]:
+                        await _require_control(guard, {s.host for s in stops})
                     await session.hosts.claim(order.host, guard.epoch)
                     return await _perform(session, prepared, order)
             except (StepFailed, Unreachable) as error:

@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
+from msgspec.structs import replace
+
 import pawl.core.steps
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.engine.effects import Effect, EffectHook
 from pawl.core.engine.run_journal import RunListener
 from pawl.core.engine.runner import Runner, StopRequest
 from pawl.core.model.events import Approved, Paused, Resumed, RunEnded
+from pawl.core.model.findings import finding
 from pawl.core.model.plan import Plan, Target
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.simulator.checksums import plan_with_checksums
@@ -100,6 +103,12 @@ def plan_with_drain_forecast(cluster: SimCluster, target: Target, **more: Any) -
         workload_facts(world), state, target, pace=policy.pace, eviction_timeout=eviction_timeout
     )
     return build_plan(cluster, target, evidence=PlanEvidence(moves=moves), **more)
+
+
+def waiving_unread(plan: Plan, source: str) -> Plan:
+    """Return the plan with a waiver that permits drains while a resource list is unreadable."""
+    unread = finding("W000", f"workloads of {source}", "could not be read.", "")
+    return replace(plan, findings=(*plan.findings, replace(unread, waived="tested"))).with_digest()
 
 
 async def run_plan(
