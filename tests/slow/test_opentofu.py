@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from pathlib import Path
 
+import anyio
 import pytest
 from anyio.lowlevel import checkpoint
 
@@ -48,3 +50,21 @@ async def test_machine_is_replaced_with_encrypted_state(tmp_path: Path) -> None:
         await driver.retire(old.id, old.name, checkpoint, shrink=False)
         assert [m.outdated for m in (await driver.describe()).active] == [False, True, True]
     assert "aws_instance" not in (tmp_path / "terraform.tfstate").read_text()
+
+
+async def test_deletion_is_visible_during_the_apply(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """This needs OpenTofu, because the Terraform core in the other tests buffers its output."""
+    with applied_module(tmp_path, TOFU) as module:
+        module.set_version(NEW)
+        driver, old = module.driver(), module.ids()[1]
+        monkeypatch.setenv("HANGS", "aws_instance")
+        monkeypatch.setenv("HUNG", "")
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(lambda: driver.retire(old, "etcd-1", checkpoint, shrink=False))
+            while not os.environ["HUNG"]:
+                await anyio.sleep(0.05)
+            terminating = [m.id for m in (await driver.describe()).machines if m.terminating]
+            monkeypatch.delenv("HANGS")
+    assert terminating == [old]

@@ -190,25 +190,16 @@ async def test_publish_applies_a_template_but_not_the_machines(module: Module) -
     assert not list(root.glob("pawl/**/pawl-plan-*"))
 
 
-async def test_gate_follows_the_plan_and_the_deletion_is_visible_during_the_apply(
-    module: Module, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_gate_follows_the_plan_and_precedes_the_stop(module: Module) -> None:
     driver, old, stopped = module.driver(stop=STOP), module.ids()[1], module.directory / "stopped"
-    monkeypatch.setenv("HANGS", "aws_instance")
-    monkeypatch.setenv("HUNG", "")
     seen = []
 
     async def gate() -> None:
         is_planned = any(f.stat().st_size for f in module.directory.glob("pawl/pawl-plan-*"))
         seen.append((is_planned, stopped.exists(), len((await driver.describe()).active)))
 
-    async with anyio.create_task_group() as tasks:
-        tasks.start_soon(lambda: driver.retire(old, "etcd-1", gate, shrink=False))
-        while not os.environ["HUNG"]:
-            await anyio.sleep(0.05)
-        terminating = [m.id for m in (await driver.describe()).machines if m.terminating]
-        monkeypatch.delenv("HANGS")
-    assert (seen, terminating) == ([(True, False, 3)], [old])
+    await driver.retire(old, "etcd-1", gate, shrink=False)
+    assert seen == [(True, False, 3)]
     await driver.stop("etcd-1", checkpoint)
     assert stopped.read_text().split()[::2] == [old, module.ids()[1]]
 
