@@ -52,6 +52,7 @@ async def test_machine_is_replaced_with_encrypted_state(tmp_path: Path) -> None:
     assert "aws_instance" not in (tmp_path / "terraform.tfstate").read_text()
 
 
+@pytest.mark.anyio
 async def test_deletion_is_visible_during_the_apply(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
