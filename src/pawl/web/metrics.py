@@ -8,11 +8,11 @@ from collections.abc import Iterator
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 import pawl
-from pawl.core.formats.exposition import render_metrics
 from pawl.core.model.run_state import RunState
 from pawl.core.scheduling.predict import wall_seconds, worked_seconds
 from pawl.web.dashboard import Dashboard
 from pawl.web.dashboard_cluster import DashboardCluster
+from pawl.web.exposition import render_metrics
 
 PATH = "/metrics"
 MAX_PROBES = 50

@@ -14,7 +14,7 @@ from pawl.app.wiring import open_session
 from support.pki import credentials
 from support.sites import Site
 
-EXTRAS = {"psycopg", "starlette", "jinja2", "uvicorn"}
+EXTRAS = {"prometheus_client", "psycopg", "starlette", "jinja2", "uvicorn"}
 RUNS = """
 import sys
 from pawl.cli.main import main

@@ -2,7 +2,7 @@
 
 from prometheus_client.core import GaugeMetricFamily
 
-from pawl.core.formats.exposition import render_metrics
+from pawl.web.exposition import render_metrics
 
 
 def test_label_values_are_truncated() -> None:
