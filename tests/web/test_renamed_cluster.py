@@ -52,3 +52,11 @@ def test_folder_copied_with_its_journal_is_reported(tmp_path: Path) -> None:
     copy.write_text(copy.read_text().replace("cluster: dev-1", "cluster: dev-2"))
     with pytest.raises(ConfigError, match=f"move {copy.parent}/.pawl/dev-1 elsewhere"):
         load_served_clusters([site.file, copy])
+
+
+def test_unreadable_files_in_one_directory_are_separate_clusters(tmp_path: Path) -> None:
+    broken = [tmp_path / "prod-1.yaml", tmp_path / "prod-2.yaml"]
+    for file in broken:
+        file.write_text("{")
+    served = load_served_clusters([Site(tmp_path, "dev").file, *broken])
+    assert list(served.files) == ["dev", "prod-1", "prod-2"]

@@ -23,7 +23,7 @@ def load_served_clusters(files: Sequence[Path]) -> ServedClusters:
     """Load one or more pawl.yaml files.
 
     A cluster with an invalid file is included, so that the web UI can show the error. If its name
-    cannot be read, the name of its directory is used.
+    cannot be read, it is taken from the path: NAME/pawl.yaml or NAME.yaml.
 
     Raises:
         ConfigError: No file is valid, two clusters have the same name, or the `web_ui` sections
@@ -40,7 +40,8 @@ def load_served_clusters(files: Sequence[Path]) -> ServedClusters:
             if not error:
                 settings.setdefault(config.web_ui, file)
         except ConfigError as unreadable:
-            name, error = file.parent.name, str(unreadable)
+            name = file.parent.name if file.stem == "pawl" else file.stem
+            error = str(unreadable)
         if name in by_name:
             duplicate = f"cluster: `{name}` is also the name in {by_name[name]}"
             raise ConfigError(str(file), [duplicate, *filter(None, (errors[name], error))])

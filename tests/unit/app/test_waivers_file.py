@@ -15,7 +15,13 @@ TODAY = "2027-01-01"
 
 
 @pytest.mark.parametrize(
-    "text", ["acknowledgments:\n", "waivers: []\n", "waivers: []\n\n# Notes\nacknowledgments: []\n"]
+    "text",
+    [
+        "# Empty\n",
+        "acknowledgments:\n",
+        "waivers: []\n",
+        "waivers: []\n\n# Notes\nacknowledgments: []\n",
+    ],
 )
 def test_waivers_and_acknowledgments_are_added_in_any_order(tmp_path: Path, text: str) -> None:
     file = tmp_path / "waivers.yaml"

@@ -27,7 +27,7 @@ def append_entry(
     exists = path.exists()
     text = path.read_bytes().decode(errors="replace") if exists else f"{key}:\n"
     block = yaml.safe_dump([dict(entry)], sort_keys=False, allow_unicode=True, width=1000)
-    before = _parse(text)
+    before = _parse(text) if re.search(r"(?m)^\s*[^\s#]", text) else {}  # it may have only comments
     extended = re.sub(rf"(?m)^{key}: *\[ *\]", f"{key}:", text).rstrip("\n") + "\n"
     if isinstance(before, dict) and key not in before:
         extended += f"{key}:\n"

@@ -17,7 +17,7 @@ class Proofs:
 
     def load(self) -> BacktestResult | None:
         """Return the latest result of testing the metric health checks against historical data, or
-        None if there is none or this version of pawl cannot decode it."""
+        None if there is none. Results that this version of pawl cannot decode are skipped."""
         stored = self._journal.find(Backtested)
         return stored[-1].result if stored else None
 
