@@ -64,11 +64,12 @@ def test_refused_plan_is_exported_with_its_exit_code(
 @pytest.mark.parametrize(
     ("subject", "owner"),
     [
-        ("Deployment shop/web", "web"),
+        (Subject.of("Deployment", "shop/web"), "web"),
         (Subject("PodDisruptionBudget", "pdb", "shop", part="shop/Deployment/web"), "web"),
-        ("Ingress shop/web", "edge"),
-        ("pod shop/debug", "shop"),
-        ("add-on other/DaemonSet/cni", "Namespace other (no owner)"),
+        (Subject.of("Ingress", "shop/web"), "edge"),
+        (Subject.of("pod", "shop/debug"), "shop"),
+        (Subject("add-on", "cni", part="other/DaemonSet/cni"), "Namespace other (no owner)"),
+        (Subject.of("Role", "shop/a: b (c)"), "shop"),
         ("kubelet on cp-1", "Cluster operators"),
     ],
 )
@@ -83,7 +84,7 @@ def test_blocker_is_assigned_to_its_owner(subject: Subject | str, owner: str) ->
 
 def test_cluster_data_does_not_become_markup() -> None:
     hostile = "x\n# y <script> [a](//b) ![a](//b) ``` `"
-    blocker = finding("S001", "pod a/b", hostile, "")
+    blocker = finding("S001", Subject.of("pod", "a/b"), hostile, "")
     text = render_refusal("prod", Refused([blocker.sentence()], [blocker]), lambda *_: hostile)
     html = MarkdownIt().render(text)
     assert [html.count(tag) for tag in ("<h1", "<script", "<a ", "<img")] == [1, 0, 0, 0]

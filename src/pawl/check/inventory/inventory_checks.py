@@ -10,6 +10,8 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 
+from msgspec.structs import replace
+
 from pawl.check.inventory import compat, rbac
 from pawl.check.inventory.constraint import Constraint
 from pawl.check.inventory.facts import InventoryFacts
@@ -93,6 +95,7 @@ def _addons(api_clients: Sequence[Client], addons: Sequence[compat.Addon]) -> It
                 code="PAWL-A004",
                 severity=Severity.WARNING,
                 subject=client.ref,
+                about=client.about,
                 message=f"{addon.name} has been retired since {addon.retired.since}: "
                 f"{addon.retired.note} ({addon.retired.source}).",
                 remedy="Plan its replacement before the upgrade.",
@@ -148,6 +151,7 @@ def _hop_finding(client: Client, hop: compat.Hop, until: str) -> Finding | None:
         code=code,
         severity=severity,
         subject=client.ref,
+        about=client.about,
         message=f"hop {hop.start} to {until}: {hop.why}{source}.",
         remedy=remedy,
         minor=hop.minor,
@@ -163,14 +167,15 @@ def _charts(facts: InventoryFacts, path: Sequence[str]) -> Iterator[Finding]:
     for release in facts.releases:
         if not release.kube_version:
             continue
-        subject = f"Helm release {release.key}"
+        about = Subject.of("Helm release", release.key)
         try:
             constraint = Constraint(release.kube_version)
         except ValueError as error:
             yield Finding(
                 code="PAWL-A003",
                 severity=Severity.INFO,
-                subject=subject,
+                subject=str(about),
+                about=about,
                 message=f"the chart's kubeVersion cannot be parsed: {error}.",
                 remedy="Check with the chart's maintainer which Kubernetes versions it supports.",
             )
@@ -181,7 +186,8 @@ def _charts(facts: InventoryFacts, path: Sequence[str]) -> Iterator[Finding]:
             yield Finding(
                 code="PAWL-A005",
                 severity=Severity.WARNING,
-                subject=subject,
+                subject=str(about),
+                about=about,
                 message=f"chart {release.chart} {release.version} requires kubeVersion "
                 f"{release.kube_version!r}, which excludes {minor}: running workloads are not "
                 "affected, but the next `helm upgrade` of the release will fail.",
@@ -194,7 +200,7 @@ def _charts(facts: InventoryFacts, path: Sequence[str]) -> Iterator[Finding]:
 def _corefiles(facts: InventoryFacts, api_clients: Sequence[Client]) -> Iterator[Finding]:
     versions = [c.version for c in api_clients if c.addon == "CoreDNS" and c.version]
     for config_map in facts.corefiles:
-        subject = f"ConfigMap {config_map.namespace}/{config_map.name}"
+        about = Subject("ConfigMap", config_map.name, config_map.namespace)
         try:
             newest = corefile.shipped().newest
             now = (
@@ -206,7 +212,7 @@ def _corefiles(facts: InventoryFacts, api_clients: Sequence[Client]) -> Iterator
             unknown = corefile.uncovered(config_map.text)
         except ValueError as error:
             yield Finding(
-                code="PAWL-A006", severity=Severity.WARNING, subject=subject,
+                code="PAWL-A006", severity=Severity.WARNING, subject=str(about), about=about,
                 message=f"the Corefile cannot be parsed: {error}.",
                 remedy="Fix the Corefile. CoreDNS uses the last valid one only until it restarts.",
             )  # fmt: skip
@@ -216,15 +222,15 @@ def _corefiles(facts: InventoryFacts, api_clients: Sequence[Client]) -> Iterator
             yield Finding(
                 code="PAWL-A006",
                 severity=Severity.WARNING if warns else Severity.INFO,
-                subject=subject,
-                about=Subject(part=str(change.use)),
+                subject=str(about),
+                about=replace(about, part=str(change.use)),
                 message=f"{change.describe()}.",
                 remedy=f"Remove the setting before you upgrade CoreDNS to {change.since} or later.",
             )
         if unknown:
             yield Finding(
-                code="PAWL-A006", severity=Severity.WARNING, subject=subject,
-                about=Subject(part=" ".join(unknown)),
+                code="PAWL-A006", severity=Severity.WARNING, subject=str(about),
+                about=replace(about, part=" ".join(unknown)),
                 message=f"the CoreDNS migration library does not cover the plugins "
                 f"{', '.join(unknown)}, so kubeadm keeps their configuration unchanged.",
                 remedy="Check that the new CoreDNS image includes these plugins and their options.",
@@ -242,7 +248,7 @@ def _calls(api_clients: Sequence[Client], path: Sequence[str]) -> Iterator[Findi
         sharing[client.namespace, client.service_account].append(client)
     for (namespace, name), clients in sharing.items():
         is_single = len(clients) == 1
-        subject = clients[0].ref if is_single else f"ServiceAccount {namespace}/{name}"
+        about = clients[0].about if is_single else Subject("ServiceAccount", name, namespace)
         shared_by = (
             ""
             if is_single
@@ -255,8 +261,8 @@ def _calls(api_clients: Sequence[Client], path: Sequence[str]) -> Iterator[Findi
                 yield Finding(
                     code="PAWL-A007",
                     severity=Severity.BLOCKER if gone else Severity.WARNING,
-                    subject=subject,
-                    about=Subject(part=f"{caller.agent} {api}"),
+                    subject=str(about),
+                    about=replace(about, part=f"{caller.agent} {api}"),
                     message=f"{caller.agent} called {api}, {status}"
                     f"{f' (last {caller.last})' if caller.last else ''}{shared_by}.",
                     remedy="Upgrade the client to a release that uses the replacement API before "
@@ -296,6 +302,7 @@ def _roles(
                 code="PAWL-A008",
                 severity=Severity.INFO,
                 subject=client.ref,
+                about=client.about,
                 message=f"its RBAC rules refer to {', '.join(sorted(removed_resources))}, which "
                 f"{path[-1]} does not serve; the client may still depend on this API.",
                 remedy="Check that the client is up to date, then remove the RBAC rule.",
@@ -313,6 +320,7 @@ def _libraries(api_clients: Sequence[Client], path: Sequence[str]) -> Iterator[F
                 code="PAWL-A009",
                 severity=Severity.INFO,
                 subject=client.ref,
+                about=client.about,
                 message=f"its binary is built with client-go {client.client_go}, {behind} minor "
                 f"versions older than {path[-1]}, and may depend on a removed API.",
                 remedy="Check the client's requests in the audit log or with `pawl check scan`, or "

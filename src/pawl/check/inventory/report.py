@@ -9,7 +9,7 @@ import msgspec
 from pawl.check.inventory.compat import Hop
 from pawl.check.inventory.facts import Call
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.findings import Finding, Severity, Subject
 
 DetectionSource = Literal["rbac", "audit", "add-on"]
 
@@ -63,6 +63,10 @@ class Client(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def ref(self) -> str:
         return f"{self.kind} {self.namespace}/{self.name}"
+
+    @property
+    def about(self) -> Subject:
+        return Subject(self.kind, self.name, self.namespace)
 
 
 class Inventory(msgspec.Struct, frozen=True, kw_only=True):

@@ -104,7 +104,7 @@ def plan_findings(findings: Iterable[LintFinding]) -> tuple[Finding, ...]:
         replace(
             f.without_details(),
             code=CODES[f.code],
-            about=Subject(part=f.backend or ""),
+            about=Subject(f.kind, f.name, f.namespace, part=f.backend or ""),
             message="; ".join([f.message, *f.evidence]) + ".",
             remedy=remedy(f),
         )

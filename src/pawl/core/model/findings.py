@@ -64,6 +64,12 @@ class Subject(msgspec.Struct, frozen=True, order=True, omit_defaults=True):
         kind, _, name = rest.partition("/")
         return cls(kind, name, namespace)
 
+    @property
+    def workload(self) -> Subject | None:
+        """The workload that the object belongs to, if `part` is a "namespace/Kind/name" key."""
+        is_key = self.part.count("/") == 2 and not self.host and " " not in self.part
+        return Subject.of_workload(self.part) if is_key else None
+
     def __str__(self) -> str:
         name = f"{self.namespace}/{self.name}" if self.namespace else self.name
         return " ".join(filter(None, (self.kind, name, self.host and f"on {self.host}")))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import groupby
@@ -10,7 +9,7 @@ from itertools import groupby
 from pawl.core.model.actions import PointOfNoReturn, Preflight, Soak, VerifyUpgrade
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import Refused
-from pawl.core.model.findings import Finding
+from pawl.core.model.findings import Finding, Subject
 from pawl.core.model.plan import Phase, Plan, Step
 from pawl.core.model.similar_findings import merge_reasons
 from pawl.core.model.text import code, markdown
@@ -24,8 +23,6 @@ OwnerLookup = Callable[[str, str, str], str]
 """Returns the owner of an object, given its namespace, kind and name, or "" if it has none."""
 
 OPERATORS = "Cluster operators"
-_WORKLOAD = re.compile(r"([a-z0-9-]+)/([A-Z]\w+)/(\S+)")
-_OBJECT = re.compile(r"(\w+) ([a-z0-9-]+)/([^\s/]+)$")
 _STEP_CHECKS: dict[Phase, str] = {
     "etcd": "pawl checks quorum before it stops a member, and waits until the member is healthy.",
     "control-plane": "pawl checks the version skew, and waits until each component is healthy.",
@@ -71,9 +68,15 @@ def render_runbook(plan: Plan, find_owner: OwnerLookup, kubectl: Minor | None) -
 
 def render_refusal(cluster: str, refused: Refused, find_owner: OwnerLookup) -> str:
     """Return the reasons for a refusal as a task list for each owner."""
-    owners = {f"{f.code} {f.subject}": _owner_of(f, find_owner) for f in refused.blockers}
     # The reasons omit the blockers that only follow from others, and include the waiver commands.
-    tasks = ((owners.get(re.split(r": | \(", r)[0], OPERATORS), r) for r in refused.reasons)
+    owners = {f.sentence(): _owner_of(f, find_owner) for f in refused.blockers}
+    tasks = (
+        (
+            next((owner for text, owner in owners.items() if reason.startswith(text)), OPERATORS),
+            reason,
+        )
+        for reason in refused.reasons
+    )
     return _document(
         [
             f"# Remaining work for {markdown(cluster)}",
@@ -114,24 +117,22 @@ def _notices(plan: Plan, find_owner: OwnerLookup) -> Iterator[tuple[str, str]]:
         effects += [(outage.workload, down)]
         effects += [(d, f"depends on {outage.workload}, which {down}") for d in outage.dependents]
     for workload, effect in effects:
-        yield _owner([workload], find_owner), f"{workload} {effect}."
+        yield _owner([Subject.of_workload(workload)], find_owner), f"{workload} {effect}."
 
 
 def _owner_of(found: Finding, find_owner: OwnerLookup) -> str:
     """Return the owner of a finding's workload or object. A PDB belongs to its workload."""
-    return _owner([found.about.part, _OBJECT.sub(_as_workload, found.subject)], find_owner)
+    return _owner([found.about.workload, found.about], find_owner)
 
 
-def _as_workload(match: re.Match[str]) -> str:
-    kind, namespace, name = match.groups()
-    return f"{namespace}/{kind[0].upper()}{kind[1:]}/{name}"
-
-
-def _owner(references: Sequence[str], find_owner: OwnerLookup) -> str:
-    """Return the first known owner of the objects that are named as "namespace/Kind/name"."""
-    objects = [match.groups() for text in references if (match := _WORKLOAD.search(text))]
-    fallback = f"Namespace {objects[0][0]} (no owner)" if objects else OPERATORS
-    return next(filter(None, (find_owner(*names) for names in objects)), fallback)
+def _owner(subjects: Sequence[Subject | None], find_owner: OwnerLookup) -> str:
+    """Return the first known owner of the subjects that are in a namespace."""
+    objects = [s for s in subjects if s and s.namespace and s.name]
+    owners = (
+        find_owner(s.namespace, "Pod" if s.kind == "pod" else s.kind, s.name) for s in objects
+    )
+    fallback = f"Namespace {objects[0].namespace} (no owner)" if objects else OPERATORS
+    return next(filter(None, owners), fallback)
 
 
 def _by_owner(heading: str, tasks: Iterable[tuple[str, str]]) -> list[str]:

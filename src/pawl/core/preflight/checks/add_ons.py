@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pawl.core.model.facts.add_ons import release_of
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.preflight.add_ons import add_ons_in_scope, is_outdated
 from pawl.core.preflight.checks.facts import Facts, check
 
@@ -14,7 +14,8 @@ from pawl.core.preflight.checks.facts import Facts, check
 def upgradable(facts: Facts) -> Iterator[Finding]:
     """Report add-ons whose current version is unknown or whose rollout is incomplete."""
     for add_on in add_ons_in_scope(facts.target, facts.config):
-        installed, subject = facts.state.add_on(add_on.workload), f"add-on {add_on.workload}"
+        installed = facts.state.add_on(add_on.workload)
+        subject = Subject("add-on", add_on.workload, part=add_on.workload)
         if installed is None:
             if facts.state.complete:
                 remedy = "Correct its `workload` in pawl.yaml, or remove it from `add_ons`."
