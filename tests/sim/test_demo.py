@@ -200,6 +200,8 @@ def test_declining_the_point_of_no_return_pauses_while_rollback_is_possible(sand
     assert "is unfinished" in pawl(sandbox, "maintain", "--reboot=always", "--yes", code=2)
     assert "was declined" in pawl(sandbox, "upgrade", "--to", NEW, "--yes", code=1)
     pawl(sandbox, "rollback", "--yes")
+    refusal = pawl(sandbox, "upgrade", "--to", NEW, "--yes", code=2)
+    pawl(sandbox, "approve", refusal.rpartition("pawl approve ")[2].split()[0], "--reason=fixed")
     assert versions(sandbox) == ({OLD}, {OLD})
 
 

@@ -77,7 +77,7 @@ def approve(
 
 
 def accept(cluster: Cluster, doubt: PromotionBlocker, *, by: str, why: str) -> Approved:
-    """Accept the problems that occurred in a completed upgrade, so that they no longer block the
+    """Accept the problems that occurred in a finished run, so that they no longer block the
     upgrade of other clusters.
 
     Returns:
@@ -95,7 +95,7 @@ def accept(cluster: Cluster, doubt: PromotionBlocker, *, by: str, why: str) -> A
         raise Refused([doubt.sentence])
     if (
         has_live_runner(cluster.lock, doubt.run)
-        or read_run_state(cluster.journal, doubt.run).outcome != "done"
+        or read_run_state(cluster.journal, doubt.run).outcome not in ENDED
     ):
         raise Refused([f"run {doubt.run} has not completed yet, or its checks are still running"])
     now, why = cluster.clock.now(), why.strip()

@@ -129,13 +129,26 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
         since the plan was made.
         """
         for product, version in (("kubernetes", self.kubernetes), ("etcd", self.etcd)):
-            requested = self.releases.get(version, version).removeprefix("v")
-            if not f"{plan.target.requested.get(product, '')}.".startswith(f"{requested}."):
+            if not self._includes(version, plan.target.requested.get(product, "")):
                 return False
         planned = Goal.from_target(plan.target)
         return not plan.is_rollback and self == replace(
             planned, kubernetes=self.kubernetes, etcd=self.etcd, releases=self.releases
         )
+
+    def overlaps(self, plan: Plan) -> bool:
+        """Return whether a plan matches, or installs a requested version with any other options."""
+        return self.matches(plan) or any(
+            version and not plan.is_rollback and self._includes(version, release)
+            for version, release in (
+                (self.kubernetes, plan.target.kubernetes),
+                (self.etcd, plan.target.etcd),
+            )
+        )
+
+    def _includes(self, version: str, release: str) -> bool:
+        requested = self.releases.get(version, version).removeprefix("v")
+        return f"{release}.".startswith(f"{requested}.")
 
 
 async def plan(

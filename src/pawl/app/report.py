@@ -12,7 +12,7 @@ from anyio import to_thread
 
 from pawl.app.selection import run_or_latest
 from pawl.core.decision.cluster_status import accept_command
-from pawl.core.engine.run_journal import APPROVALS
+from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.errors import JournalLost, PawlError
 from pawl.core.model.events import (
     Approved,
@@ -56,7 +56,8 @@ class PromotionBlocker(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def promotion_blocker(cluster: Cluster, run: str) -> PromotionBlocker | None:
-    """Return the problems in a completed run that block other clusters, or None if it had none."""
+    """Return the problems in a run that block other clusters, or None if it had none. An abort
+    or a rollback is itself a problem."""
     report = report_on(cluster, run)
     missed = [indicator for indicator in report.indicators if indicator.ok is False]
     checks = not_passed(report.packs)
@@ -64,6 +65,11 @@ def promotion_blocker(cluster: Cluster, run: str) -> PromotionBlocker | None:
         text.rstrip(".")
         for text in (*(i.description for i in missed), *(check.why for check in checks))
     )
+    view = read_run_state(cluster.journal, run)
+    if view.is_rollback:
+        problems["The upgrade was rolled back"] = None
+    elif view.outcome == "aborted":
+        problems["The run was aborted before it verified the cluster"] = None
     if not problems:
         return None
     why = f"{'. '.join(problems)}."

@@ -12,6 +12,7 @@ from cyclopts import App, Parameter
 from msgspec.structs import replace
 
 from pawl.app import wiring
+from pawl.app.earlier_runs import unaccepted_failure
 from pawl.app.gitops import versions_file
 from pawl.app.gitops.applying import apply_merged
 from pawl.app.gitops.promotion import ProposedChange, promote, revert
@@ -137,6 +138,9 @@ async def apply(
         result = await with_heartbeat(
             session, RunScreen(output), phase, lambda p: apply(progress=p)
         )
+        if result is None and (failure := unaccepted_failure(session)):
+            print(failure, file=sys.stderr)
+            return exit_codes.FINDINGS
     if result is None:
         print(f"{_name(environment)} already runs these versions", file=sys.stderr)
         return exit_codes.DONE

@@ -87,7 +87,8 @@ async def approve(
         if not names and digest in session.journal.runs():
             from pawl.app.report import promotion_blocker
 
-            if read_run_state(session.journal, digest).regressions:
+            view = read_run_state(session.journal, digest)
+            if view.regressions and view.outcome not in ENDED:
                 by = by or current_operator()
                 accepted = operator_commands.accept_regressions(session, digest, by=by, why=reason)
                 print(f"{by} accepted the regression of {', '.join(accepted)}")

@@ -11,8 +11,9 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from pawl.app import operator_commands, wiring
+from pawl.app.earlier_runs import require_not_canceled, unaccepted_problems
 from pawl.app.plan import Goal
-from pawl.app.report import promotion_blocker, recent_runs, report_on
+from pawl.app.report import report_on
 from pawl.app.session.complete import Session
 from pawl.cli import exit_codes
 from pawl.cli.commands import plan as plan_command
@@ -29,7 +30,6 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, resume_command
 from pawl.core.report import markdown
-from pawl.core.verify.analysis.pack import not_passed
 from pawl.output.markdown import print_markdown
 
 
@@ -83,8 +83,9 @@ async def upgrade(
     an availability or latency target.
 
     With --yes, the command is safe to retry. It continues an unfinished run that has the same
-    target, but never ends a pause or resets a failed step. If the cluster is already upgraded, the
-    exit code is 1 as long as that run has problems that nobody has accepted with `pawl approve`.
+    target, but never ends a pause or resets a failed step. It refuses to repeat a run that was
+    aborted or rolled back, and exits with code 1 if an earlier run to this version has problems.
+    In both cases, `pawl approve RUN` accepts the run.
 
     For example:
 
@@ -156,20 +157,22 @@ async def _plan_and_run(
             session, goal, may_continue=options.yes and not options.dry_run
         )
     if unfinished:
-        return await _run_and_report(unfinished, config, probe=options.probe)
+        return await _run_and_report(unfinished, goal, config, probe=options.probe)
     try:
         plan = await plan_command.plan_live(config, goal)
     except Refused as refused:
         return plan_command.print_refusal(refused, "text")
     if not plan_command.print_plan(plan, "text"):
         async with wiring.open_session(config, offline=True) as session:
-            return _earlier_run_exit_code(session, goal)
+            return _print_problems(session, goal)
     print(flush=True)
     async with wiring.open_session(config) as session:
         if options.dry_run:
             from pawl.app.dry_run import simulate_run
 
             return print_dry_run(await simulate_run(session, plan.digest), "table")
+        if options.yes:
+            require_not_canceled(session.journal, goal)
         prompt = confirm if is_interactive() and not options.yes else None
         if code := await offer_rehearsal(session, plan, requested=rehearse, prompt=prompt):
             return code
@@ -177,10 +180,10 @@ async def _plan_and_run(
         return exit_codes.FINDINGS
     points = [s.approval for s in plan.steps if is_irreversible(s)]
     await _approve(config, plan, "plan", *filter(None, points if options.yes else ()))
-    return await _run_and_report(plan, config, probe=options.probe)
+    return await _run_and_report(plan, goal, config, probe=options.probe)
 
 
-async def _run_and_report(plan: Plan, config: Path | None, *, probe: bool) -> int:
+async def _run_and_report(plan: Plan, goal: Goal, config: Path | None, *, probe: bool) -> int:
     screen = PromptingScreen("table", plan, config)
     code = await screen.prompt_during(
         partial(run_in_windows, plan.digest, config, screen, wait=True, probe=probe)
@@ -189,11 +192,10 @@ async def _run_and_report(plan: Plan, config: Path | None, *, probe: bool) -> in
         return code
     async with wiring.open_session(config, offline=True) as session:
         report = report_on(session, screen.result.run)
-    print()
-    print_markdown(markdown.render(report, summary=True))
-    print(f"\nFull report: pawl report {report.run}")
-    has_problems = report.verdict.ok is False or not_passed(report.packs)
-    return code or (exit_codes.FINDINGS if has_problems else exit_codes.DONE)
+        print()
+        print_markdown(markdown.render(report, summary=True))
+        print(f"\nFull report: pawl report {report.run}")
+        return max(code, _print_problems(session, goal))
 
 
 def _unfinished_plan(session: Session, goal: Goal, *, may_continue: bool) -> Plan | None:
@@ -219,17 +221,12 @@ def _unfinished_plan(session: Session, goal: Goal, *, may_continue: bool) -> Pla
     )
 
 
-def _earlier_run_exit_code(session: Session, goal: Goal) -> int:
-    """Return the exit code for a cluster that has reached the goal, and print any unaccepted
-    problems of the run that upgraded it. Otherwise, a retry would let the next wave start."""
-    runs = (run for run, plan in recent_runs(session.journal) if goal.matches(plan))
-    states = (read_run_state(session.journal, run) for run in runs)
-    done = next((state for state in states if state.outcome == "done"), None)
-    if done is None or done.approved(done.plan, done.run):
-        return exit_codes.DONE
-    if blocker := promotion_blocker(session, done.run):
-        print(f"Run {done.run} completed with problems: {blocker.sentence}")
-    return exit_codes.FINDINGS if blocker else exit_codes.DONE
+def _print_problems(session: Session, goal: Goal) -> int:
+    """Print the unaccepted problems of the runs toward a goal, and return the exit code."""
+    problems = list(unaccepted_problems(session, goal))
+    for problem in problems:
+        print(problem)
+    return exit_codes.FINDINGS if problems else exit_codes.DONE
 
 
 async def _confirm_plan(plan: Plan) -> bool:
