@@ -12,7 +12,7 @@ from rich.table import Table
 from rich.text import Text
 
 from pawl.core.model.facts.add_ons import KUBE_PROXY, release_of
-from pawl.core.model.facts.cluster import MAX_CLOCK_OFFSET, ClusterState
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.kube.quantity import format_bytes
 from pawl.core.model.plural import counted
 from pawl.core.model.settings.config import Config
@@ -86,7 +86,7 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
             running, selected = installed.running_version, installed.selected_version
             if running and selected and installed.version != selected:
                 yield f"host {h.name}", f"{installed.component} would restart as {selected}"
-        if h.clock_offset is not None and abs(h.clock_offset) > MAX_CLOCK_OFFSET:
+        if h.clock_offset is not None and abs(h.clock_offset) > limits.clock_offset:
             yield f"host {h.name}", f"clock is off by {h.clock_offset:+.1f} s"
         for disk, free in h.disk_free.items():
             if free < limits.disk_free_bytes:

@@ -26,8 +26,6 @@ from pawl.core.model.facts.workloads import AddOn, ApiService, DisruptionBudget,
 from pawl.core.model.text import single_line
 from pawl.core.model.version import release_prefix
 
-MAX_CLOCK_OFFSET = 1.0
-"""The maximum clock skew of a host in seconds. etcd warns about clock drift above this value."""
 CONTROL_PLANE_POOL = "control-plane"
 """The role of a control plane host, which is also the name of its node pool."""
 ETCD_POOL = "etcd"

@@ -107,6 +107,8 @@ class LimitConfig(Section, frozen=True, kw_only=True):
     certificate_renewal_days: Annotated[float, Meta(ge=0)] = 180.0
     """In a kubeadm cluster, certificates that expire within this many days are renewed just before
     the control plane restarts for its upgrade. 0 disables renewal."""
+    clock_offset: Seconds = 1.0
+    """Maximum clock skew of a host."""
     disk_free_bytes: Annotated[int, Meta(ge=0)] = 2_000_000_000
     """Minimum free disk space on every host, in bytes."""
     min_api_servers: Annotated[int, Meta(ge=1)] = 2

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.binaries import HostComponent, approved_checksums, installed_checksums
 from pawl.core.model.facts import epochs
-from pawl.core.model.facts.cluster import MAX_CLOCK_OFFSET, ClusterState, Host
+from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
@@ -98,7 +98,7 @@ def disk_blockers(
 @check(H005="a host's clock is out of sync", H006="a host's clock could not be read")
 def clocks(facts: Facts) -> Iterator[Finding]:
     """Report hosts with clock skew, which affects the expiry of Leases and certificates."""
-    limit = MAX_CLOCK_OFFSET
+    limit = facts.config.policy.limits.clock_offset
     for host in facts.state.hosts:
         if not host.reachable:
             continue
