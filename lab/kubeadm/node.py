@@ -147,6 +147,10 @@ def first_boot(
         files[str(config)] = File(config.read_bytes())  # machines lack a separate /boot partition
     if seed.lab.slow_host:
         _adapt_to_slow_host(seed, files, documents)
+        if verb == "init":  # kubeadm tries to create the DNS Service only once, for 10 seconds
+            verb += " --skip-phases=addon"
+            add_ons = f"{kubeadm} init phase addon all --config {_FILE}"
+            then += f"ExecStartPost=/bin/sh -c 'until {add_ons}; do sleep 5; done'\n"
     files.text(_FILE, yaml.safe_dump_all(documents, sort_keys=False), 0o600)
     unit = _UNIT.format(runtime=runtime, waits=waits, kubeadm=kubeadm, verb=verb, file=_FILE)
     files.text("/etc/systemd/system/kubeadm.service", unit + then)
