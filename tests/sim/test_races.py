@@ -14,12 +14,17 @@ from msgspec.structs import replace
 from pawl.core.drain.execution.drain import evict
 from pawl.core.drain.state import watch_cache
 from pawl.core.engine import state_cache
+from pawl.core.model.conditions import HOLDS, Verdict
 from pawl.core.model.errors import Unreachable
-from pawl.core.model.events import InternalError, StepDone, StepStarted
+from pawl.core.model.events import (
+    Drained,
+    InternalError,
+    StepDone,
+    StepStarted,
+)
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
 from pawl.core.ports.kube import EvictionResult, Pod
-from pawl.core.report.drain_times import drain_times
 from pawl.simulator import ports
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.pods import Deployment
@@ -182,7 +187,7 @@ def test_parallel_drains_share_the_limits_of_a_workload(
         cluster.world.violations.clear()
         result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
         assert (result.outcome, cluster.world.violations) == ("done", []), result.why
-        moved = drain_times(cluster.journal.events(RUN))
+        moved = [event.times for event in cluster.journal.find(Drained)]
         assert len(moved) == 5
         assert [m.node for m in moved if m.peak > m.cap] == []
         assert pods.lowest["store"] >= least
@@ -213,9 +218,20 @@ async def test_failed_eviction_does_not_cancel_concurrent_evictions() -> None:
         yield 1
         done.append(target)
 
-    ctx: Any = SimpleNamespace(ports=SimpleNamespace(kube=Kube()), effect=effect)
+    async def holds(**_: object) -> Verdict:
+        return HOLDS
+
+    cluster, plan = five_workers()
+    ctx: Any = SimpleNamespace(
+        ports=SimpleNamespace(kube=Kube()),
+        effect=effect,
+        plan=plan,
+        state=cluster.state(),
+        now=anyio.current_time,
+        fence=SimpleNamespace(check=holds),
+    )
     with pytest.raises(Unreachable):
-        await evict(ctx, [pod("a"), pod("lost"), pod("b")])
+        await evict(ctx, [pod("a"), pod("lost"), pod("b")], holds)
     assert done == ["shop/a", "shop/b"]
 
 
@@ -236,7 +252,8 @@ async def test_bug_in_one_step_does_not_interrupt_another() -> None:
     session.kube.pods_on = failing_pods_on  # type: ignore[method-assign]
     result = await run_plan(cluster, plan, session=session)
     assert result.outcome == "failed"
-    assert "upgrade/worker-4: this is a bug in pawl: KeyError('items')" in result.why
+    assert "upgrade/worker-4: this is a bug in pawl" in result.why
+    assert "KeyError('items')" in result.why
     done = [e.step for e in cluster.journal.entries if isinstance(e, StepDone)]
     assert "nodes/1.37.0/upgrade/worker-3" in done, "the kubelet of worker-3 was left stopped"
     evidence = [e.traceback for e in cluster.journal.find(InternalError)]
