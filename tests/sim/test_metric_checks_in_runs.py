@@ -12,6 +12,8 @@ from msgspec.structs import replace
 from pawl.app.execution import execute_plan
 from pawl.app.packs import OutcomeRecorder, record_outcomes, require_approved_faults
 from pawl.app.plan import Goal, plan_with_state
+from pawl.app.progress import Progress, RunResult
+from pawl.app.report import promotion_blocker
 from pawl.app.rollback_paths import RollbackOptions, find_rollback_options, plan_node_rollback
 from pawl.core.engine.effects import Effect, EffectHook, NoHook
 from pawl.core.engine.run_journal import read_run_state
@@ -48,7 +50,7 @@ from pawl.core.verify.checks.pack_runner import PackRunner
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.journal import MemoryJournal
 from support.groups import replacing
-from support.sim.clusters import prepare_node_upgrade
+from support.sim.clusters import fast_cluster, prepare_node_upgrade
 from support.sim.harness import RUN, Crash, build_plan, resume, run_plan, virtual
 from support.sim.metrics_server import SimMetrics
 
@@ -414,3 +416,24 @@ async def test_run_injects_only_the_faults_that_its_plan_shows() -> None:
     session.pack_runners = (replace(runner, manifests={"kill": "all pods"}),)
     with pytest.raises(Refused, match="check shop/kill injects a fault that the plan lacks"):
         await execute_plan(session, plan, RUN, run_packs=True)
+
+
+@virtual
+async def test_crash_between_the_last_step_and_the_post_run_checks_blocks_promotion() -> None:
+    class CrashAtEnd(Progress):
+        def on_end(self, result: RunResult | None) -> None:
+            raise Crash
+
+    async def succeed(_: Check) -> CommandResult:
+        return CommandResult(code=0, seconds=0.0)
+
+    pack = Pack(pack="shop", checks=(Check(name="smoke", when=("after",), run=("x",)),))
+    session = fast_cluster().session()
+    session.pack_runners = (PackRunner(pack=pack, commands=succeed),)
+    plan, _ = await plan_with_state(session, Goal(etcd="3.6.14"))
+    session.journal.save_plan(plan)
+    with pytest.raises(Crash):
+        await execute_plan(session, plan, RUN, run_packs=True, progress=CrashAtEnd())
+    assert "smoke did not finish" in str(promotion_blocker(session, RUN))
+    await execute_plan(session, plan, RUN, run_packs=True)
+    assert promotion_blocker(session, RUN) is None

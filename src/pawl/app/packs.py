@@ -79,10 +79,8 @@ async def run_checks(
         for runner in cluster.pack_runners
         for check in runner.pack.checks_for(phase)
     ]
-    if phase == "after":  # record errors first, or a crash now would leave a run that looks clean
-        message = "{} did not finish. Run `pawl run` with the same plan to repeat it."
-        record_outcomes(cluster, run, [Outcome(check=c.name, phase=phase, verdict="error",
-                                    why=message.format(c.name)) for _, c in due])  # fmt: skip
+    if phase == "after":
+        _record_pending_checks(cluster, run)
     outcomes: list[Outcome] = []
     for runner, check in due:
         outcome = await runner.one(check, phase)
@@ -100,6 +98,18 @@ async def require_pre_run_checks(cluster: Cluster, run: str, notify: Callable[[s
     outcomes = await run_checks(cluster, run, "before", notify)
     if worst(outcomes) in ("fail", "error"):
         raise Refused([o.why for o in outcomes if o.verdict != "pass"])
+    _record_pending_checks(cluster, run)
+
+
+def _record_pending_checks(cluster: Cluster, run: str) -> None:
+    """Record the post-run checks as errors, so that a crash cannot leave a run that looks clean."""
+    message = "{} did not finish. Run `pawl run` with the same plan to repeat it."
+    pending = [
+        Outcome(check=check.name, phase="after", verdict="error", why=message.format(check.name))
+        for runner in cluster.pack_runners
+        for check in runner.pack.checks_for("after")
+    ]
+    record_outcomes(cluster, run, pending)
 
 
 class OutcomeRecorder:
@@ -110,7 +120,8 @@ class OutcomeRecorder:
         self._run = run
         self._last: dict[str, str] = {}
         earlier = of_type(cluster.journal.events(run), PackResults)
-        self._earlier = {o.check: o.verdict for event in earlier for o in event.outcomes}
+        outcomes = (o for event in earlier for o in event.outcomes if o.phase != "after")
+        self._earlier = {o.check: o.verdict for o in outcomes}
 
     def record(self, outcome: Outcome) -> None:
         """Record a verification check's result if it differs from the previous one, and pause the

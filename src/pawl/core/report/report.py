@@ -281,7 +281,7 @@ def build(
         ),
         drained=drains,
         metric_checks=gates,
-        packs=_packs(events),
+        packs=tuple(o for o in _packs(events) if o.phase != "after" or outcome == "done"),
         incidents=tuple(unplanned),
         redundancy=redundancy(run_events, measured, lost_hosts, hosts),
         follow_ups=follow_ups(
