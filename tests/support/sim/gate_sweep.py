@@ -74,7 +74,8 @@ def faults(world: World, effect: Effect, node: str) -> Iterator[Fault]:
         hazards.append("server")
     is_restarted = name == "reboot" or not down.isdisjoint({"kubelet", "containerd"})
     if node and (name == "retire-machine" or (is_restarted and "kube-apiserver" not in units)):
-        sources += ["nodes", "pods"]
+        # pawl does not drain the only node of a cluster.
+        sources += ["nodes", "pods"] if len(world.nodes) > 1 else ["nodes"]
         hazards.append("uncordon")
     if node and name == "retire-machine":
         sources.append("volumes")
