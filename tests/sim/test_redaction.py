@@ -21,6 +21,8 @@ from support.sim.harness import RUN, build_plan, run_plan, virtual
 SECRETS = (
     "-var=vsphere_password=madeup",
     "REGISTRY_PASS=madeup",
+    "SECRET_KEY_BASE=madeup",
+    "-var=vault_secret_id=madeup",
     "tailscale up --authkey tskey-madeup",
     "Authorization: ApiKey madeup",
     "https://user:p@madeup@example.org/",
@@ -43,6 +45,7 @@ def test_journal_redacts_messages_at_any_depth(tmp_path: Path) -> None:
     [
         "shop/Deployment/external-secrets: 2 pods are not Ready.",
         "workloads of Secret: forbidden.",
+        "Set TOKEN_FILE=/etc/token.",
         "Pass --ask-sudo-password to enter it.",
         "Remove --service-account-max-token-expiration=24h and BoundToken=true.",
         "See https://kubernetes.io/docs/reference/access-authn-authz/webhook/.",

@@ -32,10 +32,13 @@ _SECRET_WORD = (
     r"|(?:key|certificate)[-_]data"
 )
 _NAME_IN_MESSAGE = (
-    rf"(?i:{_SECRET_WORD})(?!=(?:true|false)\b|:? (?:[A-Z]?[a-z]+|\d{{1,4}})(?:[ .,;:)]|$))"
+    rf"(?i:{_SECRET_WORD})"
+    r"(?:_\w{1,40}+(?i:(?<!file)(?<!path)(?<!dir)(?<!_env)(?<!mode)(?<!name))(?==))?"
+    r"(?!=(?:true|false)\b|:? (?:[A-Z]?[a-z]+|\d{1,4})(?:[ .,;:)]|$))"
 )
 """Messages name objects, flags and feature gates, such as `--ask-sudo-password` or
-`external-secrets`. There, a name must end with the word, and its value must not be a plain word."""
+`external-secrets`. There, a name must end with the word or be a variable such as SECRET_KEY_BASE,
+and its value must not be a plain word."""
 _SECRET_NAME = (
     rf"(?i:(?:{_SECRET_WORD})"
     r"[\w.-]{0,40}+"
