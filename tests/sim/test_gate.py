@@ -9,6 +9,7 @@ from typing import Any
 
 import anyio
 import pytest
+from msgspec.structs import replace
 
 from pawl.core.model.errors import Refused, StepFailed
 from pawl.core.model.facts.cluster import Unread
@@ -252,3 +253,29 @@ async def test_old_machine_serves_until_the_launch_hook_completes() -> None:
     await complete(cluster, build_plan(cluster, WORKERS), hook=hook)
     assert cordoned == [set()]
     assert "Pending:Wait until the lifecycle hook join" in str(cluster.journal.entries)
+
+
+@virtual
+async def test_abort_keeps_the_new_machine_while_the_workloads_are_unreadable() -> None:
+    cluster = grouped("worker", **SMALL)
+    plan = build_plan(cluster, WORKERS)
+    await run_plan(cluster, plan, hook=At("after", "evict", lambda: pause(cluster)))
+    await anyio.sleep(30.0)
+    evicted = changes(cluster, "evict")
+    cluster.world.pods.unread = (Unread(source="StatefulSet", why="403 Forbidden"),)
+    await abort(cluster, plan)
+    assert changes(cluster, "evict") == evicted
+    assert_settled(cluster, 3)
+
+
+@virtual
+async def test_control_plane_is_replaced_although_no_node_has_a_host() -> None:
+    async def without_hosts(_: str, call: Any) -> Any:
+        state = await call()
+        return replace(state, nodes=tuple(replace(n, host="") for n in state.nodes))
+
+    cluster = grouped("control-plane", **SMALL)
+    plan, session = build_plan(cluster, target_for("control-plane")), cluster.session()
+    session.observer = Intercepted(session.observer, without_hosts)
+    ended = await run_plan(cluster, plan, session=session)
+    assert ended.outcome == "done", ended.why

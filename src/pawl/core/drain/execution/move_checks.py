@@ -53,9 +53,9 @@ class NodePods:
         # The upgrade that a rollback reverts may be the reason why a resource is unreadable.
         for gap in () if ctx.plan.is_rollback else order.gaps:
             if not ctx.plan.accepts("PAWL-W000", f"workloads of {gap.source}"):
-                return Unknown(
-                    f"cannot drain {self._node}: {gap.source} could not be read: {gap.why}"
-                )
+                why = f"cannot drain {self._node}: {gap.source} could not be read: {gap.why}"
+                # An abort keeps a surplus machine if its drain is interrupted.
+                return Violated(why, "pause") if ctx.view().aborted else Unknown(why)
         workloads = {p.workload for p in pods}
         blockers = [o for o in order.blockers if o.workload in workloads]
         blockers += [

@@ -31,8 +31,11 @@ def machine_conditions(ctx: Context, action: ReplaceMachine, control: GroupContr
 async def _is_empty(ctx: Context, action: ReplaceMachine, control: GroupControl) -> Verdict:
     """Observe the cluster, and check that the machine has no node or a drained one."""
     state = await observe_cluster(ctx)
-    has_nodes = any(n.host for n in state.nodes)
-    if not has_nodes and action.role != "etcd" and len(ctx.plan.source.placement) > 1:
+    group, planned = state.group(action.group), ctx.plan.source.placement
+    is_listed = group is not None and group.machine(action.machine) is not None
+    # A node has no host if pawl.yaml does not cover its machine.
+    has_nodes = any(n.host or (is_listed and n.name in planned) for n in state.nodes)
+    if not has_nodes and action.role != "etcd" and len(planned) > 1:
         return Unknown("the API lists none of this cluster's nodes.")
     node = state.node_on(action.host) or state.node(action.node)
     if node is None:
