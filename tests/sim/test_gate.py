@@ -279,3 +279,21 @@ async def test_control_plane_is_replaced_although_no_node_has_a_host() -> None:
     session.observer = Intercepted(session.observer, without_hosts)
     ended = await run_plan(cluster, plan, session=session)
     assert ended.outcome == "done", ended.why
+
+
+@virtual
+async def test_old_machine_is_kept_while_its_successor_is_under_pressure() -> None:
+    async def with_full_disks(_: str, call: Any) -> Any:
+        state = await call()
+        nodes = (
+            n if n.name in plan.source.placement else replace(n, conditions=("DiskPressure",))
+            for n in state.nodes
+        )
+        return replace(state, nodes=tuple(nodes))
+
+    cluster = grouped("worker", **SMALL)
+    plan, session = build_plan(cluster, WORKERS), cluster.session()
+    session.observer = Intercepted(session.observer, with_full_disks)
+    ended = await run_plan(cluster, plan, session=session)
+    assert "reports DiskPressure" in ended.why
+    assert set(plan.source.placement) <= {n.name for n in cluster.state().nodes}

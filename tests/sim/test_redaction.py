@@ -45,6 +45,7 @@ def test_journal_redacts_messages_at_any_depth(tmp_path: Path) -> None:
     [
         "shop/Deployment/external-secrets: 2 pods are not Ready.",
         "workloads of Secret: forbidden.",
+        "Cannot pull https://mirror:5000/pause@sha256:0123.",
         "Set TOKEN_FILE=/etc/token.",
         "Pass --ask-sudo-password to enter it.",
         "Remove --service-account-max-token-expiration=24h and BoundToken=true.",

@@ -67,7 +67,7 @@ def _patterns(name: str) -> tuple[re.Pattern[str], ...]:
         rf"((?<![\w-])--[\w-]{{0,40}}?{name} +)(?!-){_VALUE}",
         r"((?<![\w-])(?:-u ?|--user[= ])[\"']?[\w.@-]{1,100}:)[^\s\"']+",  # curl and etcdctl
         r"(\bBearer +)[\w.~+/=-]+",
-        r"()(?<=://)[^\s/?#:]*+:\S{0,300}(?=@)",  # a password may contain "/" and "@"
+        r"()(?<=://)[^\s/?#:]*+:\S{0,300}(?=@(?!sha256:))",  # a password may contain "/" and "@"
         r"()(?<=://)[^\s/@]++(?=@)",
         r"(?i)([?&](?:sig|key|code|[\w-]{0,20}signature)=)[^&\s]+",
         # The path of a webhook URL is its credential. Paths of the Kubernetes API or docs are not.

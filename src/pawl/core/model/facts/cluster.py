@@ -26,6 +26,8 @@ from pawl.core.model.facts.workloads import AddOn, ApiService, DisruptionBudget,
 from pawl.core.model.text import single_line
 from pawl.core.model.version import release_prefix
 
+PRESSURE = ("MemoryPressure", "DiskPressure", "PIDPressure")
+"""The node conditions under which a kubelet evicts pods and rejects new ones."""
 CONTROL_PLANE_POOL = "control-plane"
 """The role of a control plane host, which is also the name of its node pool."""
 ETCD_POOL = "etcd"

@@ -8,15 +8,13 @@ from collections.abc import Iterator
 from pawl.core.drain.planning.forecast import nodes_to_drain
 from pawl.core.drain.planning.scenario import is_only_node
 from pawl.core.model.facts import machines
-from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL
+from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, PRESSURE
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.version import minor_of
 from pawl.core.preflight import interrupted, skew
 from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.verify.analysis.checks import first_sample_deadline
-
-_PRESSURE = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
 
 
 @check(N001="a node is not Ready", N003="an interrupted step left a node partly upgraded")
@@ -69,7 +67,7 @@ def cordoned(facts: Facts) -> Iterator[Finding]:
 @check(N004="a node is under pressure")
 def pressure(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
-        conditions = [c for c in n.conditions if c in _PRESSURE]
+        conditions = [c for c in n.conditions if c in (*PRESSURE, "NetworkUnavailable")]
         if conditions:
             yield finding(
                 "N004",

@@ -9,6 +9,7 @@ from pawl.core.engine.context import Context
 from pawl.core.engine.gate import Check
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated, violated_if
+from pawl.core.model.facts.cluster import PRESSURE
 from pawl.core.preflight.deletions import ETCD_LOCATION, runs_no_etcd
 from pawl.core.steps import control_plane_checks, node_checks
 from pawl.core.steps.groups.control import GroupControl, observe_cluster
@@ -69,6 +70,9 @@ async def _has_successor(ctx: Context, control: GroupControl) -> Verdict:
     new = group.machine(record.successor)
     if new is None or new.terminating:
         return Violated(f"the new machine of group {group.name} is gone.")
+    node = ctx.state.node_on(new.name)
+    if node and (pressure := [c for c in node.conditions if c in PRESSURE]):
+        return Violated(f"the new node {node.name} reports {', '.join(pressure)}.")
     return violated_if(new.pending or unhealthy_reason(group.role, new.name, ctx.state))
 
 

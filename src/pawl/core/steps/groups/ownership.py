@@ -51,7 +51,8 @@ async def belongs_to_cluster(ctx: Context, group: Group) -> Verdict:
         return HOLDS
     return Violated(
         f"the driver of group {group.name} does not list this cluster's machines. Check the "
-        "account or workspace (AWS_PROFILE, TF_WORKSPACE). If it is correct, create a new plan."
+        "account or workspace (AWS_PROFILE, TF_WORKSPACE). If it is correct, make sure that at "
+        "least one of the group's machines has joined the cluster, and create a new plan."
     )
 
 
