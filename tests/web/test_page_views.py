@@ -478,8 +478,9 @@ def test_server_raises_its_open_file_limit(tmp_path: Path) -> None:
             soft, hard = resource.prlimit(server.pid, resource.RLIMIT_NOFILE)
         finally:
             server.terminate()
+        errors = server.stderr.read()  # Python exits with code 120 if the pipe is closed too early.
     assert soft == hard
-    assert server.returncode == 0, "systemd treats any other code as a failure"
+    assert server.returncode == 0, f"systemd treats any other code as a failure: {errors}"
 
 
 def test_run_of_a_replaced_container_can_be_restarted(tmp_path: Path) -> None:

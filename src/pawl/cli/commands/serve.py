@@ -55,6 +55,12 @@ def serve(*files: Path, listen: str = "") -> int:
         raise ConfigError("--listen", [f"`{listen}` is not ADDRESS:PORT, such as 127.0.0.1:8484"])
 
     class Server(uvicorn.Server):
+        async def main_loop(self) -> None:
+            # Only now is the port open, and uvicorn's signal handler installed.
+            clusters = counted(len(board.clusters), "cluster")
+            print(f"http://{listen}/ shows {clusters}; Ctrl-C to stop", file=sys.stderr)
+            await super().main_loop()
+
         def handle_exit(self, sig: int, frame: FrameType | None) -> None:
             board.closing = True
             super().handle_exit(sig, frame)
@@ -69,9 +75,5 @@ def serve(*files: Path, listen: str = "") -> int:
         timeout_graceful_shutdown=3,
     )
     with suppress(KeyboardInterrupt):  # uvicorn re-raises the signal that stopped it
-        print(
-            f"http://{listen}/ shows {counted(len(board.clusters), 'cluster')}; Ctrl-C to stop",
-            file=sys.stderr,
-        )
         Server(settings).run()
     return 0
