@@ -281,7 +281,7 @@ def build(
         ),
         drained=drains,
         metric_checks=gates,
-        packs=tuple(o for o in _packs(events) if o.phase != "after" or outcome == "done"),
+        packs=_packs(events),
         incidents=tuple(unplanned),
         redundancy=redundancy(run_events, measured, lost_hosts, hosts),
         follow_ups=follow_ups(
@@ -311,7 +311,10 @@ def _metric_evaluation(events: Sequence[AnyEvent]) -> MetricEvaluation | None:
 
 
 def _packs(events: Sequence[AnyEvent]) -> tuple[PackOutcome, ...]:
-    return final_outcomes(o for event in of_type(events, PackResults) for o in event.outcomes)
+    """Return the results of the verification packs. Post-run checks apply once the run is done."""
+    is_done = any(event.outcome == "done" for event in of_type(events, RunEnded))
+    outcomes = (o for event in of_type(events, PackResults) for o in event.outcomes)
+    return final_outcomes(o for o in outcomes if is_done or o.phase != "after")
 
 
 def _outcome(ended: RunEnded | None, all_steps_done: bool) -> tuple[Outcome, str]:
