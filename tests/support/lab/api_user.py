@@ -36,7 +36,7 @@ class ApiUser:
         self._tls.load_cert_chain(pki / "admin.crt", pki / "admin.key")
         self._label = f"user-{time.time_ns()}"
         self._path = f"{CONFIG_MAPS}?labelSelector={self._label}"
-        self._version = json.load(self._request("GET", self._path))["metadata"]["resourceVersion"]
+        self._version = json.load(self.request("GET", self._path))["metadata"]["resourceVersion"]
         self._created: set[str] = set()
         self._watched: set[str] = set()
         self.failures: list[str] = []
@@ -58,7 +58,7 @@ class ApiUser:
         if not error_type:
             assert not self.failures, "\n".join(["API requests failed:", *self.failures])
             assert self._created, "nothing was measured"
-            stored = json.load(self._request("GET", self._path))["items"]
+            stored = json.load(self.request("GET", self._path))["items"]
             assert {item["metadata"]["name"] for item in stored} == self._created == self._watched
 
     @contextmanager
@@ -87,7 +87,7 @@ class ApiUser:
         thread.start()
         return thread
 
-    def _request(self, method: str, path: str, body: str | None = None) -> HTTPResponse:
+    def request(self, method: str, path: str, body: str | None = None) -> HTTPResponse:
         """Send a request on a new connection, and raise `HTTPException` unless it succeeds."""
         headers = {"Content-Type": "application/json", "Connection": "close"}
         for _ in range(1 + MAX_RETRIES):
@@ -107,22 +107,22 @@ class ApiUser:
     def _create(self) -> None:
         name = f"user-{time.time_ns()}"
         body = json.dumps({"metadata": {"name": name, "labels": {self._label: ""}}})
-        self._request("POST", CONFIG_MAPS, body).read()
+        self.request("POST", CONFIG_MAPS, body).read()
         self._created.add(name)
 
     def _list(self) -> None:
-        self._request("GET", "/api/v1/namespaces?resourceVersion=0").read()
+        self.request("GET", "/api/v1/namespaces?resourceVersion=0").read()
 
     def _watch(self) -> None:
         """Watch until the server ends the response. Like an informer, list again after 410 Gone."""
         rest = b""
-        with self._request("GET", f"{self._path}&watch=1&resourceVersion={self._version}") as body:
+        with self.request("GET", f"{self._path}&watch=1&resourceVersion={self._version}") as body:
             while data := body.read1():  # Unlike readline, this raises if the body is truncated.
                 *lines, rest = (rest + data).split(b"\n")
                 for event in map(json.loads, lines):
                     found = event["object"]
                     if found.get("code") == 410:
-                        found = json.load(self._request("GET", self._path))
+                        found = json.load(self.request("GET", self._path))
                     elif event["type"] == "ERROR":
                         raise HTTPException(found)
                     self._watched |= {i["metadata"]["name"] for i in found.get("items", [found])}
