@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from math import inf
 
 import pytest
@@ -10,7 +11,13 @@ from msgspec.structs import replace
 
 from pawl.app.operator_commands import abort, accept_regressions
 from pawl.core.engine.run_journal import RunListener, read_run_state
-from pawl.core.model.actions import PointOfNoReturn, Soak, UpgradeNode, VerifyUpgrade
+from pawl.core.model.actions import (
+    FinalizeApiServer,
+    PointOfNoReturn,
+    Soak,
+    UpgradeNode,
+    VerifyUpgrade,
+)
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.events import (
     AnyEvent,
@@ -22,8 +29,11 @@ from pawl.core.model.events import (
     outages,
 )
 from pawl.core.model.plan import Plan, Target
-from pawl.core.model.settings.policy import TimeoutConfig
+from pawl.core.model.settings.policy import SoakConfig, TimeoutConfig
 from pawl.core.model.settings.probes import ProbesConfig, ServiceProbe
+from pawl.core.planning.rollback.paths import rollback_advice
+from pawl.core.report.incidents import incidents
+from pawl.core.report.report import build
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import DaemonSet, Deployment
 from pawl.simulator.kubernetes.services import SimService
@@ -294,6 +304,48 @@ async def test_operator_has_time_to_restart_only_after_an_announced_api_outage(
     cluster.world.on("after", "stop", "cp-1/kube-apiserver", lambda _: fail(cluster, seconds))
     assert (await run_plan(cluster, build_plan(cluster, CONTROL_PLANE))).outcome == outcome
     assert {bool(o.expected) for o in outages(cluster.journal.events(RUN))} == {outcome == "done"}
+
+
+@virtual
+async def test_crash_loop_after_finalization_is_one_outage_that_points_at_finalization() -> None:
+    cluster = cluster_with(control_planes=1)
+    cluster.config = replace(
+        cluster.config, policy=replace(cluster.config.policy, soak=SoakConfig())
+    )
+    plan = build_plan(cluster, Target(kubernetes="1.37.0"))
+    soaks = [s.seconds for s in plan.steps if isinstance(s.action, Soak) and s.phase != "nodes"]
+    assert soaks == [450, 450]
+
+    def start_crash_loop() -> None:
+        for at, seconds in ((2, 5), (15, 10), (70, 20), (100, inf)):
+            cluster.world.later(at, partial(fail, cluster, seconds))
+
+    listener = AtStep(plan, FinalizeApiServer, start_crash_loop)
+    result = await run_plan(cluster, plan, listener=listener)
+    assert f"The last change before the regression began was {listener.step}." in result.why
+    assert "cordon" not in {change.verb for change in cluster.world.changes}
+    report = build(plan, cluster.journal.events(RUN), None)
+    (row,) = (row for row in report.applications if row.application == APP)
+    assert (row.result, row.is_ongoing, row.last_change) == ("unannounced", True, listener.step)
+    assert f"{APP} has 0 of 3 pods Ready" in report.verdict.summary
+
+    assert "`pawl run`" in report.incidents[-1].detail
+    resume(cluster)
+    assert f"began was {listener.step}." in (await run_plan(cluster, plan)).why
+    old, new = (i for i in incidents(cluster.journal.events(RUN)) if i.kind == "pause")
+    assert ("`pawl" in old.detail, "`pawl" in new.detail, APP in old.detail) == (False, True, True)
+
+
+@virtual
+async def test_rollback_of_the_suspected_change_is_offered_before_cheaper_ones() -> None:
+    cluster = with_add_ons(cluster_with(), CILIUM)
+    plan = build_plan(cluster, Target(kubernetes="1.36.1"))
+    assert (await run_plan(cluster, plan)).outcome == "done"
+    view = read_run_state(cluster.journal, RUN)
+    assert "cilium" not in rollback_advice(plan, view, cluster.state())
+    install = next(s.id for s in plan.steps if s.id.endswith("/install"))
+    view = replace(view, regression_began=view.step(install).ended_at)
+    assert "cilium is rolled back" in rollback_advice(plan, view, cluster.state())
 
 
 @pytest.mark.parametrize("seed", range(4))

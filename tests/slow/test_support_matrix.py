@@ -55,7 +55,7 @@ async def upgrade_kubernetes(upgrade: Upgrade) -> None:
     versions = running(cluster.state())
     del versions["etcd"]
     assert set(versions.values()) == {(target,)}
-    assert soaks.count("control-plane") == upgrade.target - upgrade.source
+    assert soaks.count("control-plane") == 2 * (upgrade.target - upgrade.source)
 
 
 async def upgrade_etcd(upgrade: Upgrade) -> None:

@@ -19,7 +19,7 @@ from pawl.core.model.plan import Plan, Target
 from pawl.core.model.run_state import RunState
 from pawl.core.model.similar_findings import merge_unread
 from pawl.core.planning.rollback import manual_restore, restore
-from pawl.core.planning.rollback.paths import RollbackOption, available_rollbacks
+from pawl.core.planning.rollback.paths import RollbackOption, available_rollbacks, recommended
 from pawl.core.planning.rollback.steps import RestoredVersions, plan_before_restore, plan_rollback
 from pawl.core.preflight import interrupted
 from pawl.core.preflight.excluded_workers import exclude
@@ -126,7 +126,7 @@ async def prepare_rollback(
     config, state = session.config, options.state
     selected = next((w for w in options.paths if w.to_step == to_step), None)
     if not to_step and options.paths:
-        selected = options.paths[0]
+        selected = recommended(options.paths, options.plan, options.view)
     if selected is None or not selected.restores:
         target_step = selected.to_step if selected else to_step
         plan = plan_rollback(options.plan, options.view, state, config, target_step)

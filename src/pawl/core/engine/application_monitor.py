@@ -110,6 +110,7 @@ class ApplicationMonitor:
                 problem=f"{subject} {d.state.problem}.",
                 healthy=d.state.healthy,
                 is_lasting=is_lasting,
+                began=d.began,
             )
             for subject, d in tracker.degraded.items()
             if not d.awaits_node

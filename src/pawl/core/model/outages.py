@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import msgspec
 
+RELAPSE_SECONDS = 120.0
+"""A failure that follows the previous one within this many seconds continues the same regression.
+A pod without a readiness probe is Ready between its crashes."""
+
 
 class Outage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A period in which a workload had no Ready pod, a Service had no ready endpoint, or an
@@ -24,6 +28,8 @@ class Outage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     expected: str = ""
     """Why the outage is not an incident even if the plan announces no downtime for the subject,
     such as the workload's own rollout with the Recreate strategy. Empty otherwise."""
+    has_failed: bool = False
+    """Whether a pod crashed or stopped working, as opposed to being moved or replaced."""
 
 
 class Coverage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -47,12 +53,14 @@ class Regression(msgspec.Struct, frozen=True, kw_only=True):
         problem: A sentence for the operator.
         healthy: The number of healthy replicas. An acceptance does not cover a lower number.
         is_lasting: Whether it has had enough time to recover.
+        began: The Unix time of its first failure, or None if a test has just found it.
     """
 
     subject: str
     problem: str
     healthy: int = 0
     is_lasting: bool = True
+    began: float | None = None
 
 
 class Baseline(msgspec.Struct, frozen=True, array_like=True):

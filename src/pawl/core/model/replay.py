@@ -241,6 +241,7 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
                 paused="",
                 paused_by="",
                 regressions={},
+                regression_began=None,
                 steps=steps,
                 waiting="",
                 waiting_since=None,
@@ -278,7 +279,14 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
         case NodesDeleted():
             return replace(view, deleted_nodes=view.deleted_nodes + event.nodes)
         case RegressionsFound():
-            return replace(view, regressions={r.subject: r.healthy for r in event.regressions})
+            return replace(
+                view,
+                regressions={r.subject: r.healthy for r in event.regressions},
+                regression_began=min(
+                    (r.began for r in event.regressions if r.is_lasting and r.began),
+                    default=event.at,
+                ),
+            )
         case Milestone():
             old = view.step(event.step)
             return _with(view, replace(old, milestones={**old.milestones, event.name: event.value}))

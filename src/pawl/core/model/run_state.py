@@ -150,6 +150,8 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     unannounced_downtime: str = ""
     regressions: dict[str, int] = {}
     """The healthy replicas of each application for which the run is paused."""
+    regression_began: float | None = None
+    """The Unix time at which the regression for which the run is paused began."""
     accepted_regressions: dict[str, int] = {}
     """The number of healthy replicas that an operator has accepted for each application."""
     waiting: str = ""

@@ -26,7 +26,6 @@ from pawl.core.model.actions import (
     FinalizeApiServer,
     PointOfNoReturn,
     RenewCertificates,
-    Soak,
     UpgradeApiServer,
     UpgradeController,
 )
@@ -92,7 +91,10 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
     _upgrade_all(draft, target, emulate)
     plan_config_update(draft, "control-plane")
     _finalize(draft, target, old, vip_holders)
+    running = [version_of(c.component, c, draft.state) for c in _controllers(draft)]
     _upgrade_controllers(draft, target)
+    if min([old, *(v.minor_line for v in running if v)]) < target.minor_line:
+        draft.soak_finalized(target)
 
 
 def _controllers(draft: Draft) -> list[Controller]:
@@ -185,11 +187,9 @@ def _plan_canary(draft: Draft, target: Version) -> None:
         new=(host,),
         held_back=tuple(name for name in _api_server_hosts(draft.state) if name != host),
     )
-    draft.add(
+    draft.soak_control_plane(
         f"{base}/soak",
-        Soak(
-            scope="control-plane", seconds=draft.config.policy.soak.control_plane, condition=guards
-        ),
+        condition=guards,
         why=f"Monitors the cluster while only the canary API server on {host} runs {new}. Rolling "
         "it back to the old binary is best effort.",
     )
@@ -296,13 +296,9 @@ def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: s
             new=_api_server_hosts(draft.state),
             emulated_version=str(old),
         )
-        draft.add(
+        draft.soak_control_plane(
             f"control-plane/{target}/soak",
-            Soak(
-                scope="control-plane",
-                seconds=draft.config.policy.soak.control_plane,
-                condition=guards,
-            ),
+            condition=guards,
             why=f"Monitors the cluster. While all API servers emulate {old}, they can be rolled "
             "back to the old binary.",
         )

@@ -17,6 +17,7 @@ from msgspec import UNSET
 from pawl.core.drain.planning.node_groups import NodeGroup
 from pawl.core.drain.planning.scenario import is_only_node
 from pawl.core.model.actions import AnyAction, PublishTemplate, StageBinaries
+from pawl.core.model.actions.checkpoints import CheckpointCondition, Soak
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding, finding
@@ -207,6 +208,23 @@ class Draft:
         if settings and action.host not in self.graceful_stops:
             self.graceful_stops[action.host] = settings
             self.state = api_server_stops.with_shutdown_settings(self.state, action.host, settings)
+
+    def soak_control_plane(
+        self, step_id: str, why: str, condition: CheckpointCondition | None = None
+    ) -> None:
+        """Add one of the two soaks of a hop, which share `policy.soak.control_plane` equally."""
+        seconds = self.config.policy.soak.control_plane / 2
+        self.add(
+            step_id, Soak(scope="control-plane", seconds=seconds, condition=condition), why=why
+        )
+
+    def soak_finalized(self, target: Version) -> None:
+        """Add the soak in which the whole control plane first behaves like `target`."""
+        self.soak_control_plane(
+            f"control-plane/{target}/finalized/soak",
+            f"Monitors the cluster with the APIs, defaults and controllers of {target}, before "
+            "anything else changes.",
+        )
 
     def stage(
         self,

@@ -44,13 +44,14 @@ def plan_control_plane_groups(draft: Draft, target: Version) -> None:
         publish(draft, group, target)
         _replace(draft, group, host, target)
         if index == 0 and len(old) > 1 and needs_soak:
-            draft.add(
+            draft.soak_control_plane(
                 f"control-plane/{target}/soak",
-                Soak(scope="control-plane", seconds=draft.config.policy.soak.control_plane),
                 why="Monitors the canary before the other control plane machines are replaced.",
             )
     for group in groups:
         _verify(draft, group, target)
+    if old and not draft.is_rollback:
+        draft.soak_finalized(target)
 
 
 def _guard_control_plane(draft: Draft, target: Version, running: Sequence[Version]) -> None:

@@ -7,6 +7,8 @@ adds the periods in which requests to the Kubernetes API or to a probed service 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import reduce
+from itertools import pairwise
 from typing import Literal, get_args
 
 import msgspec
@@ -15,7 +17,7 @@ from msgspec.structs import replace
 from pawl.core.model import events as journal
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.events import AnyEvent, outages
-from pawl.core.model.outages import Outage
+from pawl.core.model.outages import RELAPSE_SECONDS, Outage
 from pawl.core.model.plan import API_CLIENTS, Plan
 from pawl.core.model.probe_records import ENDPOINT_PROBE, Interval
 from pawl.core.report.measured import ProbeResults
@@ -29,6 +31,8 @@ PROPAGATION_SECONDS = 5.0
 probes, kube-proxy and load balancer health checks each add a delay."""
 OVERRUN_FACTOR = 2.0
 """The multiple of its prediction above which an announced outage is marked as too long."""
+CRASH_LOOP_FAILURES = 3
+"""The number of failures in quick succession that are reported as one outage."""
 Result = Literal["unannounced", "longer than predicted", "announced", "expected", "not observed"]
 """How an outage compares with the plan, worst first. "expected" means `Outage.expected`."""
 
@@ -44,6 +48,7 @@ class Downtime(msgspec.Struct, frozen=True, kw_only=True):
         is_ongoing: Whether pawl has not observed a recovery.
         is_upper_bound: Whether `observed` is the duration of a restart, because no prober ran.
         steps: The IDs of the steps that were running when the outage started.
+        last_change: The ID of the last disruptive step that started before the outage, or "".
         note: Why the outage is expected, or the workload whose announced downtime caused it.
     """
 
@@ -55,6 +60,7 @@ class Downtime(msgspec.Struct, frozen=True, kw_only=True):
     is_ongoing: bool = False
     is_upper_bound: bool = False
     steps: tuple[str, ...] = ()
+    last_change: str = ""
     note: str = ""
 
     @property
@@ -73,6 +79,8 @@ class RunOutages:
         self._attempts = list(_attempts(events, self._end))
         self._outages = _by_application(outages(events), {a.workload for a in plan.downtime})
         self._api_steps = [(s, span) for s, span in self._attempts if s in plan.api_downtime]
+        changes = {step.id for step in plan.steps if step.action.can_cause_regression}
+        self._changes = sorted((span.start, s) for s, span in self._attempts if s in changes)
         nodes = {step.id: step.action.node for step in plan.steps}
         self._drains = [(nodes[s], span) for s, span in self._attempts if nodes.get(s)]
         self._evictions = [
@@ -194,6 +202,7 @@ class RunOutages:
             observed=round(span.seconds, 3),
             at=span.start,
             steps=tuple(s for s, a in self._attempts if a.start <= span.start < a.end),
+            last_change=next((s for at, s in reversed(self._changes) if at <= span.start), ""),
         )
 
 
@@ -233,8 +242,25 @@ def _by_application(records: Iterable[Outage], announced: set[str]) -> list[Outa
         name = record.workloads[0] if is_merged else record.subject
         earlier = merged.setdefault(name, [])
         if earlier and ((last := earlier[-1]).ended is None or record.started <= last.ended):
-            ended = last.ended and record.ended and max(last.ended, record.ended)
-            earlier[-1] = replace(last, ended=ended, expected=record.expected and last.expected)
+            earlier[-1] = _joined(last, record)
         else:
             earlier.append(replace(record, subject=name))
-    return [outage for each in merged.values() for outage in each]
+    return [outage for each in merged.values() for outage in _with_crash_loops_joined(each)]
+
+
+def _joined(first: Outage, second: Outage) -> Outage:
+    ended = first.ended and second.ended and max(first.ended, second.ended)
+    return replace(first, ended=ended, expected=second.expected and first.expected)
+
+
+def _with_crash_loops_joined(records: Sequence[Outage]) -> Iterator[Outage]:
+    """Yield the outages of one application. A crash loop is one outage, because a pod without a
+    readiness probe is Ready between its crashes although it may serve nothing."""
+    series = [[records[0]]]
+    for last, outage in pairwise(records):
+        is_soon = outage.started - (last.ended or outage.started) < RELAPSE_SECONDS
+        if not (is_soon and last.has_failed and outage.has_failed):
+            series.append([])
+        series[-1].append(outage)
+    for failures in series:
+        yield from [reduce(_joined, failures)] if len(failures) >= CRASH_LOOP_FAILURES else failures

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
@@ -68,6 +69,12 @@ def summary(run_incidents: Sequence[Incident]) -> str:
     return f"{counted(len(run_incidents), 'incident')} ({listed})"
 
 
+def _without_commands(why: str) -> str:
+    """Return the reason for a resolved incident without the sentences that suggest a command."""
+    cause, *others = re.split(r"(?<=\.)(?= [A-Z`])|(?=\n)", why)
+    return cause + "".join(sentence for sentence in others if "`pawl " not in sentence)
+
+
 def _next_event_time(
     events: Sequence[AnyEvent], index: int, matches: Callable[[AnyEvent], bool]
 ) -> float | None:
@@ -87,7 +94,7 @@ def _step_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
                 at=event.at,
                 until=until,
                 subject=event.step,
-                detail=event.why,
+                detail=event.why if until is None else _without_commands(event.why),
             )
         elif isinstance(event, journal.Quarantined):
             yield Incident(
@@ -197,7 +204,8 @@ def _run_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
                 until = _next_event_time(
                     events, index, lambda e: isinstance(e, journal.Resumed | journal.Aborted)
                 )
-                yield run_incident("pause", event.at, until, f"Paused by {event.by}: {event.why}")
+                why = event.why if until is None else _without_commands(event.why)
+                yield run_incident("pause", event.at, until, f"Paused by {event.by}: {why}")
             case journal.Aborted():
                 yield run_incident(
                     "abort", event.at, event.at, f"Aborted by {event.by}: {event.why}"

@@ -7,16 +7,16 @@ An indicator without data has `ok=None` and the value "not measured".
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import msgspec
 from msgspec.structs import replace
 
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plural import counted
-from pawl.core.model.probe_records import ENDPOINT_PROBE
+from pawl.core.model.probe_records import ENDPOINT_PROBE, Interval
 from pawl.core.report.measured import EtcdStats, ProbeResults, WatchStats
-from pawl.core.report.probe_stats import SLOW_MS, ProbeStats
+from pawl.core.report.probe_stats import SLOW_MS, ProbeStats, merge_intervals
 
 P99_MS = 1000.0
 """The Kubernetes API call latency SLO for single objects (kubernetes/community,
@@ -66,7 +66,11 @@ def _indicator(name: str, value: str, target: str, ok: bool | None, description:
 
 
 def evaluate_indicators(
-    measured: ProbeResults | None, *, unreverted_changes: int | None, etcd_rounds: int = 1
+    measured: ProbeResults | None,
+    *,
+    unreverted_changes: int | None,
+    etcd_rounds: int = 1,
+    unwatched: Sequence[Interval] = (),
 ) -> tuple[Indicator, ...]:
     """Return all service level indicators of a run in the order that the report shows them,
     including those that were not measured.
@@ -77,10 +81,11 @@ def evaluate_indicators(
             another tool performed the upgrade.
         etcd_rounds: The number of times that the plan restarts each etcd member. Every round needs
             one leadership transfer.
+        unwatched: The periods in which pawl was interrupted, and did not watch the applications.
     """
     probes = {probe.name: probe for probe in measured.probes} if measured else {}
     indicators = [
-        _coverage(measured),
+        _coverage(measured, unwatched),
         *_etcd((measured and measured.etcd) or EtcdStats(), etcd_rounds),
     ]
     route = "with failover" if ENDPOINT_PROBE in probes else "through the load balancer"
@@ -102,15 +107,19 @@ def evaluate_indicators(
     return tuple(indicators)
 
 
-def _coverage(measured: ProbeResults | None) -> Indicator:
+def _coverage(measured: ProbeResults | None, unwatched: Sequence[Interval]) -> Indicator:
     name, target = "time measured", "all of the run"
     if measured is None:
         return _indicator(name, "", target, None, "")
     total = max(measured.end - measured.start, 1e-9)
-    missing = sum(h.seconds for h in measured.gaps)
+    spans = (Interval(max(s.start, measured.start), min(s.end, measured.end)) for s in unwatched)
+    gaps = merge_intervals([*measured.gaps, *(span for span in spans if span.seconds > 0)])
+    missing = sum(gap.seconds for gap in gaps)
     share = f"{int(100 * (1 - min(missing / total, 1)))} %"  # Round down: 100 % means no gaps.
     if missing:
         description = f"{format_duration(missing)} of {format_duration(total)} were not measured"
+        if not measured.gaps:
+            description += " by pawl, which was interrupted, but only by the prober"
         return Indicator(name=name, value=share, target=target, ok=None, description=description)
     if lines := measured.unreadable_lines:
         description = f"{counted(lines, 'line')} of the prober's output cannot be read"

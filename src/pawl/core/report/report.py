@@ -223,20 +223,21 @@ def build(
     after = _recorded_state(events, "after", inventory_notes)
     changes = list_temporary_changes(events)
     drains = tuple(event.times for event in of_type(events, Drained))
+    run_events = [e for e in events if e.run == started.run]
+    unplanned = with_disconnections(incidents(run_events), measured)
     figures = evaluate_indicators(
         measured,
         unreverted_changes=sum(r.reverted_at is None for r in changes),
         etcd_rounds=etcd_rounds(plan),
+        unwatched=[Interval(i.at, i.until or end) for i in unplanned if i.kind == "interruption"],
     )
     gates = _metric_evaluation(events)
     failed = gates.why if gates and gates.verdict == "fail" else ""
-    run_events = [e for e in events if e.run == started.run]
     observed = RunOutages(plan, run_events)
     applications, windows = observed.downtime(measured), observed.announced_windows()
     availability = []
     if applications or plan.source.versions.get(API_SERVER):  # not a standalone etcd cluster
         availability.append(availability_indicator(applications, run_events, windows["watch"]))
-    unplanned = with_disconnections(incidents(run_events), measured)
     if measured and measured.etcd:
         unplanned += unplanned_etcd_outages(run_events, measured.etcd, windows.get("etcd", ()))
     unplanned = sorted([*unplanned, *outage_incidents(applications)], key=lambda i: i.at)

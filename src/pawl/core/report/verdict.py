@@ -55,7 +55,9 @@ def describe_goal(plan: Plan) -> str:
 
 def describe_outcome(plan: Plan, outcome: Outcome, why: str, unplanned: Sequence[Incident]) -> str:
     """Return how the run ended and how many incidents it had."""
-    why = why.partition("\n")[0]  # the incidents contain the log excerpts
+    why, *details = why.split("\n")  # the incidents contain the log excerpts
+    if details and details[0].startswith("  - "):
+        why += details[0].removeprefix("  -")
     if unplanned and outcome == "failed":
         why = shorten(why, MAX_REASON_LENGTH, placeholder=" [see the incidents]")
     match outcome:
@@ -77,12 +79,15 @@ def outage_incidents(rows: Sequence[Downtime]) -> Iterator[Incident]:
     for row in rows:
         if row.is_incident and row.at is not None:
             during = f"during {abbreviate(row.steps)}" if row.steps else "between steps"
+            detail = f"The outage started {during}, and was {row.result}."
+            if row.last_change not in ("", *row.steps):
+                detail += f" The last change before it was {row.last_change}."
             yield Incident(
                 kind="outage",
                 at=row.at,
                 until=None if row.is_ongoing else row.at + row.observed,
                 subject=row.application,
-                detail=f"The outage started {during}, and was {row.result}.",
+                detail=detail,
             )
 
 

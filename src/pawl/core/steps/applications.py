@@ -51,6 +51,7 @@ async def wait_for_applications(ctx: Context, *, outages_only: bool = False) -> 
 def pause_for(ctx: Context, regressions: Sequence[Regression]) -> NoReturn:
     """Pause the run with regressions that the operator can accept, and raise `Interrupted`."""
     ctx.safe_point()  # Keep the reason of an earlier pause.
+    ctx.record(RegressionsFound(regressions=tuple(regressions), **ctx.stamp()))
     lines = [r.problem for r in regressions[:MAX_DESCRIBED]]
     if len(regressions) > MAX_DESCRIBED:
         lines.append(f"{len(regressions) - MAX_DESCRIBED} more are affected.")
@@ -60,6 +61,5 @@ def pause_for(ctx: Context, regressions: Sequence[Regression]) -> NoReturn:
         f"To continue instead, fix the cause or accept it with `{accept_command(ctx.run)}`, then "
         "run `pawl run`."
     )
-    ctx.record(RegressionsFound(regressions=tuple(regressions), **ctx.stamp()))
     ctx.pause(why, by=APPLICATION_HEALTH)
     raise Interrupted(why)

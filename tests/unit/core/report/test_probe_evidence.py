@@ -245,6 +245,12 @@ def test_unreadable_and_out_of_order_records_count_as_unmeasured() -> None:
     )
 
 
+def test_time_without_a_pawl_process_counts_as_unmeasured() -> None:
+    measured, dead = measure(_prober(100.0, 1), 100.0, 108.0), [ev.Interval(106.0, 150.0)]
+    coverage, *_ = evaluate_indicators(measured, unreverted_changes=0, unwatched=dead)
+    assert (coverage.ok, coverage.value) == (None, "75 %")
+
+
 def _indicators(records: list[ev.AnyRecord], start: float, end: float) -> tuple[Indicator, ...]:
     return evaluate_indicators(measure(records, start, end), unreverted_changes=0)
 

@@ -52,6 +52,11 @@ class Action(
         return self.ON_CONTROL_PLANE
 
     @property
+    def can_cause_regression(self) -> bool:
+        """Return whether the step changes something that applications depend on."""
+        return not self.NON_DISRUPTIVE
+
+    @property
     def kind(self) -> str:
         """The name that identifies this type of action in a plan's JSON."""
         return str(self.__struct_config__.tag)

@@ -21,3 +21,7 @@ class BackupEtcd(Action, frozen=True, kw_only=True, tag="backup-etcd"):
     @property
     def affected_hosts(self) -> tuple[str, ...]:
         return (self.host,)
+
+    @property
+    def can_cause_regression(self) -> bool:
+        return False

@@ -38,7 +38,8 @@ class SoakConfig(Section, frozen=True, kw_only=True):
     """Soak time before the last etcd member is upgraded, while a binary rollback is still
     possible."""
     control_plane: Seconds = 900.0
-    """Soak time while the control plane runs the new binaries and emulates the old version."""
+    """Total soak time for the control plane. The first half monitors the emulating API servers or
+    the canary. The second half follows finalization, which is when new behavior starts."""
     node: Seconds = 300.0
     """Soak time after the canary node of a pool, after each add-on and, if metric checks are
     enabled, after the last nodes. Metric checks include a pod only once it has run for

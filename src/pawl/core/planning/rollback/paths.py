@@ -147,13 +147,42 @@ def _restored(plan: Plan, view: RunState, step_id: str, why: str) -> list[Rollba
     return _snapshots(why, backups)
 
 
+def suspected_step(plan: Plan, view: RunState) -> Step | None:
+    """Return the last change that started before the regression that has paused the run, if any."""
+    if view.regression_began is None:
+        return None
+    changes = {
+        at: step
+        for step in plan.steps
+        if step.action.can_cause_regression
+        and (at := view.step(step.id).first_started_at) is not None
+        and at <= view.regression_began
+    }
+    return changes[max(changes)] if changes else None
+
+
+def recommended(paths: Sequence[RollbackOption], plan: Plan, view: RunState) -> RollbackOption:
+    """Return the cheapest of `paths` (at least one) that reverts the `suspected_step` without a
+    restore, or else the cheapest of all."""
+    suspect = suspected_step(plan, view)
+    earlier = {"", *(step.id for step in takewhile(lambda step: step is not suspect, plan.steps))}
+    return next((p for p in paths if p.to_step in earlier and not p.restores), paths[0])
+
+
 def rollback_advice(plan: Plan, view: RunState, state: ClusterState) -> str:
-    """Describe the cheapest rollback path of a stopped run, and the command that executes it."""
+    """Describe the recommended rollback of a stopped run, and the command that executes it."""
     paths = available_rollbacks(plan, view, state)
-    if not paths:
+    offer = _offer(recommended(paths, plan, view) if paths else None)
+    if suspect := suspected_step(plan, view):
+        return f"The last change before the regression began was {suspect.id}. {offer}"
+    return offer
+
+
+def _offer(option: RollbackOption | None) -> str:
+    if option is None:
         return "No rollback is needed, or none is available. Run `pawl rollback` for details."
-    how = paths[0].path.description
-    if paths[0].restores:
+    how = option.path.description
+    if option.restores:
         return (
             f"A rollback requires restoring an etcd snapshot. {how} `pawl rollback` prints the "
             "commands."

@@ -9,7 +9,7 @@ from math import inf
 from msgspec.structs import replace
 
 from pawl.core.model.downtime import AnnouncedDowntime
-from pawl.core.model.outages import Baseline, Outage
+from pawl.core.model.outages import RELAPSE_SECONDS, Baseline, Outage
 from pawl.core.verify.availability.applications import Availability, Circumstances
 
 OUTAGE_SECONDS = 60.0
@@ -26,11 +26,12 @@ scale-down can briefly look like an outage."""
 
 @dataclass
 class Degradation:
-    """A subject that is below its baseline. The times are monotonic, in seconds.
+    """A subject that is below its baseline.
 
     Attributes:
-        since: The start, or the last time that the subject was waiting for a node in progress.
-        explained_at: The last time that pods were starting or the run's own work explained it.
+        since: The monotonic time of the start, or of the last wait for a node in progress.
+        explained_at: The last monotonic time that starting pods or the run's work explained it.
+        began: The Unix time of the start, or of the earlier failures that it continues.
         awaits_node: Whether its pods were drained from a node that is still in progress.
         follows_api_outage: Whether it began during or just after an announced API outage.
     """
@@ -38,6 +39,7 @@ class Degradation:
     state: Availability
     since: float
     explained_at: float
+    began: float
     awaits_node: bool = False
     follows_api_outage: bool = False
 
@@ -67,7 +69,14 @@ class Tracker:
         self._announced, self._recovery_seconds = tuple(announced), recovery_seconds
         self._candidates: dict[str, tuple[int, float]] = {}
         """The stable replicas that would replace a subject's baseline, and since when."""
-        self._outages = {o.subject: o for o in outages if o.ended is None}
+        self._failures: dict[str, tuple[float, float]] = {}
+        """The Unix times at which each subject's latest series of failures began and was seen."""
+        self._outages: dict[str, Outage] = {}
+        for outage in outages:
+            if outage.has_failed or outage.ended is None:
+                self._note_failure(outage.subject, outage.started, outage.ended or inf)
+            if outage.ended is None:
+                self._outages[outage.subject] = outage
         self._recorded = dict(self._outages)
         self._drain_downtime_at = self._node_downtime_at = -inf
         self._shortfalls: dict[str, tuple[int, float]] = {}
@@ -86,6 +95,8 @@ class Tracker:
                 self._degrade(subject, state, run)
             else:
                 self.degraded.pop(subject, None)
+                if failure := self._failures.get(subject):
+                    self._failures[subject] = failure[0], min(failure[1], run.unix_time)
             if record := self._update_outage(subject, state, run):
                 records.append(record)
             is_waiting = subject in self.degraded or subject in self._candidates
@@ -137,11 +148,21 @@ class Tracker:
             self.baseline.pop(subject, None)
         return baseline
 
+    def _onset(self, subject: str, unix_time: float) -> float:
+        began, seen_at = self._failures.get(subject, (unix_time, unix_time))
+        return began if unix_time - seen_at < RELAPSE_SECONDS else unix_time
+
+    def _note_failure(self, subject: str, started: float, seen_at: float) -> None:
+        self._failures[subject] = self._onset(subject, started), seen_at
+
     def _degrade(self, subject: str, state: Availability, run: Circumstances) -> None:
         follows = run.after_api_outage and not state.drained_from
-        new = Degradation(state, run.now, run.now, follows_api_outage=follows)
+        began = self._onset(subject, run.unix_time)
+        new = Degradation(state, run.now, run.now, began, follows_api_outage=follows)
         found = self.degraded.setdefault(subject, new)
         found.state = state
+        if state.has_failed:
+            self._note_failure(subject, found.began, run.unix_time)
         found.awaits_node = bool(state.drained_from & run.in_progress) and not state.has_failed
         # In a large workload, different pods can be starting all the time.
         found.since = run.now if found.awaits_node else max(found.since, state.unready_since)
@@ -164,8 +185,9 @@ class Tracker:
                     subject=subject,
                     started=outage.started if outage else run.unix_time,
                     workloads=state.workloads,
-                    expected=_expected_cause(found),
+                    expected=_expected_cause(found, run),
                 )
+            outage = replace(outage, has_failed=outage.has_failed or state.has_failed)
             if outage.expected and self.is_lasting(subject, run.now):
                 outage = replace(outage, expected="")
             self._outages[subject] = outage
@@ -183,9 +205,9 @@ class Tracker:
         return None if outage == recorded else outage
 
 
-def _expected_cause(found: Degradation) -> str:
+def _expected_cause(found: Degradation, run: Circumstances) -> str:
     if found.state.is_rolling:
         return "its own rollout"
     if found.state.is_daemonset and found.awaits_node:
         return "the restart of its DaemonSet's only node"
-    return "the announced API outage" if found.follows_api_outage else ""
+    return "the announced API outage" if found.follows_api_outage and run.after_api_outage else ""

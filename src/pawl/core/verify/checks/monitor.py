@@ -225,7 +225,9 @@ class MetricCheckMonitor:
         waived = run_state.metric_checks is not None and run_state.metric_checks.waived
         if confirmed:
             first = next(r for r in evaluation.failed if r.key in confirmed)
-            rollback = paths.rollback_advice(self._plan, run_state, self._state())
+            # No step has started since the first, unconfirmed failure.
+            view = msgspec.structs.replace(run_state, regression_began=self._journal.stamp()["at"])
+            rollback = paths.rollback_advice(self._plan, view, self._state())
             self._pause(f"A metric check failed: {first.why} {rollback}")
         elif self._unavailable_since is not None and not waived:
             outage = anyio.current_time() - self._unavailable_since
