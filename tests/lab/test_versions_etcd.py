@@ -1,7 +1,8 @@
-"""Upgrade an external etcd 3.4 cluster under the prober's load."""
+"""Upgrade an external etcd 3.4 cluster under load, and roll it back."""
 
 from __future__ import annotations
 
+import os
 import signal
 from collections.abc import Callable
 from pathlib import Path
@@ -13,15 +14,16 @@ from lab.cluster import Lab
 from lab.versions import ETCD
 from pawl.core.report.measured import ProbeResults
 from support import versions
-from support.lab.fault_injection import Cluster, upgrade_order
+from support.lab.census import lost_objects, take_census
+from support.lab.discovery import initialized_pawl
+from support.lab.fault_injection import Cluster, Writer, upgrade_order
 from support.lab.kubeadm import PROBES
 from support.lab.pawl_process import PawlRun
 from support.lab.version_results import assert_no_user_impact, record
 
 OLD, NEW = ETCD["3.4"], ETCD["3.5"]
+DOWNGRADABLE = "3.4.37"
 WRITES = ("create", "patch", "delete")
-
-pytestmark = pytest.mark.conda
 
 
 def assert_only_announced_impact(measured: ProbeResults, run: PawlRun) -> None:
@@ -41,6 +43,7 @@ def assert_only_announced_impact(measured: ProbeResults, run: PawlRun) -> None:
     assert_no_user_impact(replace(measured, probes=tuple(probes)))
 
 
+@pytest.mark.conda
 def test_etcd_3_4_rolls_back_one_member_and_upgrades_with_the_announced_impact(
     lab_maker: Callable[..., Lab], tmp_path: Path
 ) -> None:
@@ -76,3 +79,38 @@ def test_etcd_3_4_rolls_back_one_member_and_upgrades_with_the_announced_impact(
     measured = pawl.measured()
     assert_only_announced_impact(measured, run)
     record("etcd-3.4-3.5", "systemd", before, after, measured, "with a rollback of one member")
+
+
+@pytest.mark.provided
+def test_completed_upgrade_returns_to_3_4_with_every_write(
+    lab_maker: Callable[..., Lab], tmp_path: Path
+) -> None:
+    sizes = {"control_planes": 1, "etcd_members": 3, "workers": 0}
+    lab = lab_maker("etcd35", kubernetes=versions.OLD, etcd=DOWNGRADABLE, **sizes)
+    pawl = initialized_pawl(lab, tmp_path, artifacts={"local": os.environ["PAWL_LAB_ARTIFACTS"]})
+    cluster = Cluster(lab, tmp_path)
+    member_ids = cluster.member_ids()
+
+    def running() -> set[tuple[str, str]]:
+        return {(m["version"], m["cluster_version"]) for m in cluster.members().values()}
+
+    def upgrade() -> None:
+        pawl.plan("--only", "etcd", "--etcd", NEW)
+        pawl.run()
+        assert running() == {(NEW, "3.5.0")}
+
+    with Writer(cluster) as writer:
+        upgrade()
+        writer.has_written(100)
+        user = cluster.api_user()
+        before = take_census(user)
+        with user:
+            print(pawl("rollback", "--yes", "--no-probe"))
+        assert running() == {(DOWNGRADABLE, "3.4.0")}
+        assert not writer.lost()
+        assert not lost_objects(before, take_census(user))
+        cluster.ssh("etcd-1", "systemctl restart etcd")  # It replays the log that 3.5 wrote.
+        upgrade()
+    assert not writer.lost()
+    assert cluster.member_ids() == member_ids
+    print(f"{len(writer.acknowledged)} writes, {user.requests} API requests, {len(before)} objects")

@@ -125,7 +125,7 @@ async def test_minor_upgrade_is_planned_applied_and_promoted_but_not_reverted(
     assert '+  "kubernetes_version": "v1.37.0"' in dev.repo.git("show", promotion.branch)
 
     reverted = await revert(dev.session(), dev.git, "dev", dev)
-    assert (set(reverted.blockers), reverted.change) == ({"etcd", "kubernetes"}, None)
+    assert set(reverted.blockers) == {"kubernetes"}
     dev.repo.commit("a plain git revert", dev=OLD)
     with pytest.raises(Refused, match="PAWL-"):
         await dev.job()
@@ -133,16 +133,16 @@ async def test_minor_upgrade_is_planned_applied_and_promoted_but_not_reverted(
 
 
 @virtual
-async def test_revert_rolls_back_kubernetes_and_reports_that_etcd_stays(tmp_path: Path) -> None:
+async def test_revert_rolls_back_kubernetes_and_etcd(tmp_path: Path) -> None:
     dev = Environment(tmp_path)
     dev.repo.commit("dev: 1.36.1", dev=PATCH | {"etcd_version": "v3.6.14"})
     assert await dev.job() == "done"
     reverted = await revert(dev.session(), dev.git, "dev", dev)
-    assert set(reverted.blockers) == {"etcd"}
+    assert not reverted.blockers
     assert reverted.change
     dev.repo.git("merge", "-q", reverted.change.branch)
     assert await dev.job() == "done"
-    assert dev.running() == ["3.6.14", "1.36.0", "1.36.0"]
+    assert dev.running() == ["3.5.33", "1.36.0", "1.36.0"]
     assert_settled(dev.cluster)
 
 
@@ -169,7 +169,6 @@ async def test_failed_canary_leaves_the_worker_template_and_can_be_reverted(tmp_
 @pytest.mark.parametrize(
     ("merged", "stays", "running"),
     [
-        (PATCH | {"etcd_version": "v3.6.14"}, "etcd", ["3.6.14", "1.36.0", "1.36.0"]),
         (OLD | {"kubernetes_version": "v1.37.0"}, "kubernetes", ["3.5.33", "1.37.0", "1.36.0"]),
     ],
 )

@@ -6,6 +6,7 @@ import random
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.version import Minor, Version
 from pawl.core.preflight import etcd
 
@@ -82,6 +83,8 @@ class SimEtcd:
         if etcd.dropped_flags(host.flags.get("etcd", ()), version):
             return True
         binary = version.minor_line
+        if flags.value_of(host.flags.get("etcd", ()), etcd_flags.DOWNGRADE_FLAG) is not None:
+            return not etcd_flags.has_downgrade_flag(str(version)) or binary + 1 < self.cluster
         if binary < self.cluster:
             return True
         return self.downgrade is not None and binary < self.downgrade
@@ -102,7 +105,7 @@ class SimEtcd:
             Minor.parse(self.version(h)) == self.downgrade for h in up
         ):
             self.downgrade = None
-        if lowest > self.cluster and self.downgrade is None and not self._advancing:
+        if lowest != self.cluster and self.downgrade is None and not self._advancing:
             self._advancing = True
             self.world.later(VERSION_MONITOR_SECONDS, self._advance)
 
@@ -111,9 +114,7 @@ class SimEtcd:
         up = self.up()
         if len(up) < len(self.members) or self.downgrade is not None:
             return
-        lowest = min(Minor.parse(self.version(h)) for h in up)
-        if lowest > self.cluster:
-            self.cluster = self.storage = lowest
+        self.cluster = self.storage = min(Minor.parse(self.version(h)) for h in up)
 
     def lead(self, host: str) -> None:
         self.leader = host

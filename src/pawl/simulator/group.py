@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from pawl.core.model.facts.etcd_flags import DOWNGRADE_FLAG, has_downgrade_flag
 from pawl.core.model.facts.groups import Group, GroupProblem, GroupRole, Machine
 from pawl.simulator.machine import BOOT_SECONDS, SimHost
 
@@ -100,6 +101,8 @@ class SimGroup:
         )
         for component in self.components:
             host.install(component, self.installs or self.version)
+        if has_downgrade_flag(host.current.get("etcd", "")):  # The template follows PAWL-E042.
+            host.flags["etcd"] = (DOWNGRADE_FLAG,)
         world.hosts[host.name], self.revisions[host.name] = host, self.revision
         if old is None:
             world.excused.add(host.name)

@@ -29,8 +29,10 @@ from pawl.core.model.actions import (
     UpgradeEtcdMember,
 )
 from pawl.core.model.actions.checkpoints import CheckpointCondition
-from pawl.core.model.facts import machines, stacked
+from pawl.core.model.facts import etcd_flags, machines, stacked
 from pawl.core.model.facts.cluster import ClusterState, EtcdMember
+from pawl.core.model.facts.etcd_settings import CONFIG_FILE
+from pawl.core.model.facts.flags import parse_bool
 from pawl.core.model.plan import Phase
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.planning import groups
@@ -76,15 +78,10 @@ def pending_cluster_minor(state: ClusterState) -> Minor | None:
 def needs_downgrade(state: ClusterState, target: Version) -> bool:
     """Return whether moving etcd to version `target` requires its online downgrade procedure.
 
-    It does once the cluster version is past the target's minor version. A downgrade never replaces
-    machines.
+    It does once the cluster version is past the target's minor version.
     """
     lowest = min((v for m in state.members if (v := version_of("etcd", m, state))), default=target)
     return target.minor_line < (pending_cluster_minor(state) or lowest.minor_line)
-
-
-def has_groups(state: ClusterState) -> bool:
-    return any(g.role == "etcd" for g in state.groups)
 
 
 def plan_etcd(draft: Draft) -> None:
@@ -137,7 +134,7 @@ def _upgrades_with_kubelets(draft: Draft, target: Version) -> bool:
     return (
         bool(goal.kubernetes)
         and draft.includes("control-plane")
-        and not has_groups(state)
+        and not any(g.role == "etcd" for g in state.groups)
         and not _is_minor_upgrade(state, target)
         and all(
             state.installed(m.host, "etcd").pod
@@ -322,20 +319,16 @@ def _add_soak_and_approval(
             why=f"Monitors the cluster. Until {last.host} is upgraded, every member can be rolled "
             "back to the old version.",
         )
-    previous = target.minor_line + -1
-    only_snapshot = (
-        ""
-        if etcd.downgrade_rule(target.minor_line, previous)
-        else f" There is no online downgrade to {previous}: a rollback then needs a snapshot "
-        "restore, which loses all later writes."
-    )
+    source = version_of("etcd", last, draft.state)
+    blocker = source and etcd.downgrade_blocker(target.minor_line, source)
     add_point_of_no_return(
         draft,
         base,
         PointOfNoReturn(
             approval=LAST_MEMBER,
             consequence=f"Once the last member is upgraded, etcd's cluster version is "
-            f"{target.minor_line}, and the old binary can no longer start.{only_snapshot}",
+            f"{target.minor_line}, and the old binary can no longer start."
+            + (f" {blocker}" if blocker else ""),
             condition=guards,
         ),
         ""
@@ -426,39 +419,42 @@ def undo_downgrade(draft: Draft) -> None:
 
 def _downgrade(draft: Draft, target: Version, highest: Version) -> None:
     """Plan an online etcd downgrade by one minor version, or refuse if etcd does not support it."""
-    rule = etcd.downgrade_rule(highest.minor_line, target.minor_line)
-    if rule is None:
-        draft.refuse(
-            f"etcd does not support an online downgrade from {highest.minor_line} to "
-            f"{target.minor_line}. Only 3.6 and later can be downgraded, by one minor version. "
-            "Restore a snapshot on all members instead.",
-            "P005",
-        )
-        return
-    if target < rule.at_least:
-        draft.refuse(
-            f"etcd {target} cannot read data written by {highest.minor_line}. Downgrade to "
-            f"{rule.at_least} or newer.",
-            "P005",
-        )
-        return
-    if has_groups(draft.state):
-        draft.refuse(
-            "Machines cannot be replaced during an etcd downgrade, because members must not send "
-            "each other snapshots (etcd#19147). Restore a snapshot on all members instead.",
-            "P005",
-        )
+    if blocker := etcd.downgrade_blocker(highest.minor_line, target):
+        draft.refuse(blocker, "P005")
         return
     state = draft.state
     todo = _members_not_at(state, target)
     _stage_and_back_up(draft, todo, target)
     if cluster_minor(state) != pending_cluster_minor(state):
         _converge(draft, highest, keep=True)  # The last member was upgraded seconds ago.
-    draft.add(
-        f"etcd/{target}/enable-downgrade",
-        EnableEtcdDowngrade(minor=str(target.minor_line)),
-        why="Enables the etcd downgrade, which lowers the storage version so that the older "
-        "binary can start.",
-        risk="The cluster version stays pinned until the downgrade is completed or canceled.",
-    )
+    if etcd_flags.has_downgrade_flag(str(target)):  # etcd 3.5 has no downgrade mode.
+        for member in (m for m in todo if not machines.group_of(state, m.host)):
+            _require_downgrade_flag(draft, member.host)
+    else:
+        draft.add(
+            f"etcd/{target}/enable-downgrade",
+            EnableEtcdDowngrade(minor=str(target.minor_line)),
+            why="Enables the etcd downgrade, which lowers the storage version so that the older "
+            "binary can start.",
+            risk="The cluster version stays pinned until the downgrade is completed or canceled.",
+        )
     _restart_with_older(draft, todo, target)
+
+
+def _require_downgrade_flag(draft: Draft, host: str) -> None:
+    """Refuse the plan if a member lacks the setting for etcd 3.4, and pawl cannot add it."""
+    installed, flag = draft.state.installed(host, "etcd"), etcd_flags.DOWNGRADE_FLAG
+    settings = installed.etcd_settings
+    if parse_bool(settings.value(flag) or "false"):
+        return
+    if file := settings.value(CONFIG_FILE):
+        remedy = f"Add `{flag.removeprefix('--')}: true` to {file}"
+    elif installed.read_only_flags or any(s.name == flag for s in installed.fixed_settings):
+        remedy = "Set ETCD_NEXT_CLUSTER_VERSION_COMPATIBLE=true in the environment of its unit"
+    else:
+        return
+    draft.refuse(
+        f"etcd 3.4 needs {flag} to read the data of 3.5, and pawl cannot set it on {host}. "
+        f"{remedy}, then plan again. etcd 3.5 ignores that setting.",
+        "P005",
+    )

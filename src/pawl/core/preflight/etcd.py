@@ -14,7 +14,7 @@ from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts import flags as flag_facts
 from pawl.core.model.version import Minor, Version
 from pawl.core.release_data import etcd_rules
-from pawl.core.release_data.etcd_rules import BadRange, Downgrade, Floor, RemovedEtcdFlag
+from pawl.core.release_data.etcd_rules import BadRange, Floor, RemovedEtcdFlag
 from pawl.core.release_data.table import table_json
 
 ETCDCTL_RESTORE_REMOVED = Minor(3, 6)
@@ -69,11 +69,19 @@ def remedy(flag: str, row: RemovedEtcdFlag, target: Version) -> str:
     return row.remedy if replacement == flag else f"use {replacement}"
 
 
-def downgrade_rule(source: Minor, target: Minor) -> Downgrade | None:
-    return next(
-        (d for d in rules().downgrades if d.source_minor == source and d.target_minor == target),
-        None,
+def downgrade_blocker(cluster: Minor, target: Version) -> str | None:
+    """Return why etcd cannot be downgraded online from the cluster version `cluster` to `target`,
+    with the alternative. Return None if it can."""
+    rule = next((d for d in rules().downgrades if d.source_minor == cluster), None)
+    if rule and rule.target_minor == target.minor_line and target >= rule.at_least:
+        return None
+    remedy = (
+        f"Downgrade to {rule.at_least} or newer with `pawl plan --only etcd --etcd "
+        f"{rule.target_minor}`."
+        if rule
+        else "A rollback needs a snapshot restore, which loses all later writes."
     )
+    return f"etcd has no online downgrade from {cluster} to {target}. {remedy}"
 
 
 def hops(

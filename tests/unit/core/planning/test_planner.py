@@ -147,8 +147,8 @@ def test_online_downgrade_lowers_the_storage_version_first() -> None:
 @pytest.mark.parametrize(
     ("state", "target", "why"),
     [
-        (cluster(etcd="3.5.33"), "3.4.45", "not support an online downgrade from 3.5 to 3.4"),
-        (cluster(etcd="3.7.1"), "3.5.33", "not support an online downgrade from 3.7 to 3.5"),
+        (cluster(etcd="3.5.33"), "3.4.31", "Downgrade to 3.4.32 or newer"),
+        (cluster(etcd="3.7.1"), "3.5.33", "no online downgrade from 3.7 to 3.5"),
         (cluster(etcd="3.6.14"), "3.5.30", "Downgrade to 3.5.32 or newer"),
     ],
 )
@@ -156,9 +156,10 @@ def test_unsupported_etcd_downgrade_is_rejected(state: ClusterState, target: str
     assert why in rejection_message(state, Target(etcd=target))
 
 
-def test_downgrade_by_machine_replacement_is_rejected() -> None:
-    target = replacing(Target(etcd="3.5.33"), "etcd")
-    assert "must not send each other snapshots" in rejection_message(cluster(etcd="3.6.14"), target)
+def test_etcd_template_is_published_after_the_downgrade_is_enabled() -> None:
+    plan = make_plan(cluster(etcd="3.6.14"), replacing(Target(etcd="3.5.33"), "etcd"))
+    kinds = [step.action.kind for step in plan.steps]
+    assert kinds.index("enable-etcd-downgrade") < kinds.index("publish-template")
 
 
 def test_interrupted_downgrade_can_be_continued_or_canceled() -> None:

@@ -275,6 +275,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
         ),
         replace(TARGET, etcd=""),
     ),
+    ("E042", W, member(version="3.5.33"), Target(etcd="3.4.45")),
     ("E013", B, member(downgrade_target="3.4.0"), Target(kubernetes="1.37.0")),
     ("E014", B, sized(), TARGET),
     ("E015", B, two_clusters, TARGET),

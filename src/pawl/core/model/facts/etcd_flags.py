@@ -8,7 +8,7 @@ against the real binaries.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from pawl.core.model.facts.cluster import EtcdMember, Installed
 from pawl.core.model.facts.flags import (
@@ -19,7 +19,7 @@ from pawl.core.model.facts.flags import (
     with_flag,
     without_flag,
 )
-from pawl.core.model.version import Minor, minor_of
+from pawl.core.model.version import Minor, Version, minor_of
 
 DEFAULT_QUOTA = 2 * 1024**3
 """etcd's default database size quota in bytes, which applies if `--quota-backend-bytes` is 0 or
@@ -61,6 +61,11 @@ RENAMED = frozenset(
 """The etcd flags that were renamed by dropping their `--experimental-` prefix."""
 TRANSITION_MINOR = Minor(3, 6)
 """The only etcd minor version that accepts both the experimental flags and their replacements."""
+DOWNGRADE_FLAG = "--next-cluster-version-compatible"
+"""Lets etcd 3.4 start on the data of 3.5 (https://etcd.io/docs/v3.5/downgrades/downgrade_3_5/).
+It must remain after the downgrade, because a restart replays the 3.5 cluster version from the
+write-ahead log. etcd 3.5 rejects it."""
+_DOWNGRADE_FLAG_SINCE = Version.parse("3.4.32")
 INITIAL_CLUSTER, INITIAL_CLUSTER_STATE = "--initial-cluster", "--initial-cluster-state"
 _URLS = (
     "--listen-client-urls",
@@ -70,12 +75,27 @@ _URLS = (
 )
 
 
+def has_downgrade_flag(version: str) -> bool:
+    """Return whether an etcd release accepts `DOWNGRADE_FLAG`."""
+    since = _DOWNGRADE_FLAG_SINCE
+    return minor_of(version) == since.minor_line and Version.parse(version) >= since
+
+
+def needs_downgrade_flag(version: str, earlier: Iterable[str | None]) -> bool:
+    """Return whether etcd `version` needs `DOWNGRADE_FLAG` for data that any of the `earlier`
+    versions may have written."""
+    minors = filter(None, (minor_of(v or "") for v in earlier))
+    return has_downgrade_flag(version) and any(m > Minor.parse(version) for m in minors)
+
+
 def for_version(version: str, in_use: tuple[str, ...]) -> tuple[str, ...]:
     """Return the flags translated to the names that this etcd version accepts.
 
     The flags are returned unchanged if a renamed flag cannot be written safely to a systemd unit.
     """
     minor = minor_of(version)
+    if minor and not has_downgrade_flag(version):
+        in_use = without_flag(in_use, DOWNGRADE_FLAG)
     if minor is None or minor == TRANSITION_MINOR:
         return in_use
     renamed = with_new_names(in_use) if minor > TRANSITION_MINOR else _with_old_names(in_use)
@@ -178,9 +198,12 @@ def next_start(
     if etcd and etcd.read_only_flags:
         return in_use
     renamed = for_version(version, in_use)
-    if etcd and any(
-        s.name in (INITIAL_CLUSTER, INITIAL_CLUSTER_STATE) for s in etcd.fixed_settings
-    ):
+    fixed = {s.name for s in etcd.fixed_settings} if etcd else set()
+    # After an interruption, only the staged binaries may show which version the member ran.
+    earlier = (*(m.version for m in members), *((etcd.version, *etcd.staged) if etcd else ()))
+    if needs_downgrade_flag(version, earlier) and DOWNGRADE_FLAG not in fixed:
+        renamed = with_flag(renamed, DOWNGRADE_FLAG, "true")
+    if fixed & {INITIAL_CLUSTER, INITIAL_CLUSTER_STATE}:
         return renamed
     return with_all_members(members, renamed)
 

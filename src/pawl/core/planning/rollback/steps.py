@@ -9,6 +9,7 @@ first.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import TypeGuard
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -58,6 +59,7 @@ from pawl.core.planning.restarts import with_api_downtime
 from pawl.core.planning.rollback.paths import NOTHING, steps_to_undo
 from pawl.core.planning.rollback.undo import StepRollback, runs_source
 from pawl.core.preflight import canary
+from pawl.core.preflight.checks.etcd_store import downgrade_flag_warnings
 from pawl.core.preflight.deletions import ETCD_LOCATION, unfinished_replacements
 
 PREFIX = "rollback/"
@@ -224,6 +226,7 @@ def _plan(
     waived = (f for f in plan.findings if f.waived and f.code.startswith(("PAWL-W", ETCD_LOCATION)))
     replaced = {s.action.group for s in plan.steps if isinstance(s.action, GroupAction)}
     unfinished = unfinished_replacements(state, replaced)
+    warnings += tuple(downgrade_flag_warnings(state, draft.target.etcd))
     rollback = Plan(
         cluster=plan.cluster,
         target=draft.target,
@@ -262,9 +265,7 @@ def _target(plan: Plan, actions: list[AnyAction]) -> Target:
     """
     etcd = kubernetes = ""
     for action in actions:
-        if isinstance(action, EtcdMemberAction) or (
-            isinstance(action, GroupAction) and action.role == "etcd"
-        ):
+        if _changes_etcd(action):
             etcd = action.source
         elif isinstance(action, EnableEtcdDowngrade):
             etcd = max(plan.source.versions["etcd"], key=Version.parse)
@@ -373,9 +374,22 @@ def _control_plane(draft: Draft, actions: list[AnyAction], *, best_effort: bool)
 
 
 def _etcd(draft: Draft, actions: list[AnyAction]) -> None:
-    member_actions = [a for a in actions if isinstance(a, EtcdMemberAction)]
-    downgraded = any(Version.parse(a.source) > Version.parse(a.target) for a in member_actions)
-    if downgraded or any(isinstance(a, EnableEtcdDowngrade) for a in actions):
+    if not draft.target.etcd:
+        return
+    target = Version.parse(draft.target.etcd)
+    if not plan_etcd.needs_downgrade(draft.state, target):  # A downgrade must be enabled first.
+        _publish_previous(draft, actions, "etcd")
+    if any(
+        isinstance(a, EnableEtcdDowngrade)
+        or (_changes_etcd(a) and Version.parse(a.target) < target)
+        for a in actions
+    ):
         plan_etcd.undo_downgrade(draft)
-    elif _publish_previous(draft, actions, "etcd") or member_actions:
+    else:
         plan_etcd.plan_etcd(draft)
+
+
+def _changes_etcd(action: AnyAction) -> TypeGuard[EtcdMemberAction | GroupAction]:
+    return isinstance(action, EtcdMemberAction) or (
+        isinstance(action, GroupAction) and action.role == "etcd"
+    )

@@ -41,7 +41,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.effective_version import effective_api_server_minor
 from pawl.core.model.plan import RollbackPath, Step
 from pawl.core.model.version import Minor, Version, minor_of
-from pawl.core.planning.etcd import has_groups, pending_cluster_minor
+from pawl.core.planning.etcd import pending_cluster_minor
 from pawl.core.preflight import etcd, skew
 from pawl.core.preflight.canary import canary_host
 from pawl.core.preflight.versions import version_of
@@ -170,13 +170,9 @@ def _etcd(action: EtcdMemberAction | GroupAction, state: ClusterState) -> StepRo
             "old-binary",
             f"etcd members are rolled back to {source} one at a time, keeping their data.",
         )
-    rule = etcd.downgrade_rule(cluster, source.minor_line)
-    if rule is not None and source >= rule.at_least and not has_groups(state):
-        return _available("downgrade", f"etcd is rolled back to {source} with an online downgrade.")
-    return _unavailable(
-        f"etcd's cluster version is {cluster}, so etcd {source} cannot start, and there is no "
-        "online downgrade to that version."
-    )
+    if blocker := etcd.downgrade_blocker(cluster, source):
+        return _unavailable(blocker)
+    return _available("downgrade", f"etcd is rolled back to {source} with an online downgrade.")
 
 
 def _is_downgrading(state: ClusterState) -> bool:
@@ -287,7 +283,7 @@ def _group(action: GroupAction, state: ClusterState) -> StepRollback | None:
         f"The template of group {action.group} is published again for {source}, and the new "
         "machines are replaced."
     )
-    if action.role == "etcd" and (rollback := _etcd(action, state)).closed:
+    if action.role == "etcd" and (rollback := _etcd(action, state)).path.name != "old-binary":
         return rollback
     servers = state.api_servers if action.role == "control-plane" else ()
     newer = [r for a in servers if (r := _blocked_if_serving(a.host, source.minor_line + 1, state))]

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pawl.core.model.facts.cluster import Installed
+from pawl.core.model.facts import machines
+from pawl.core.model.facts.cluster import ClusterState, Installed
+from pawl.core.model.facts.etcd_flags import DOWNGRADE_FLAG, needs_downgrade_flag
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.version import Minor, minor_of
 from pawl.core.preflight.checks.facts import Facts, check
@@ -50,5 +52,30 @@ def authentication(facts: Facts) -> Iterator[Finding]:
             "has user authentication enabled, so pawl cannot check its health or take a snapshot.",
             "Run `etcdctl auth disable` before the upgrade and `etcdctl auth enable` after it. "
             "Users and roles are kept, but in between every client that passes etcd's TLS checks "
-            "has full access.",
+            "has full access. Before a downgrade to 3.4, also delete all users.",
+        )
+
+
+@check(E042="etcd 3.4 needs a flag to read the data of 3.5")
+def downgrade_flag(facts: Facts) -> Iterator[Finding]:
+    if facts.touches_etcd:
+        yield from downgrade_flag_warnings(facts.state, facts.target.etcd)
+
+
+def downgrade_flag_warnings(state: ClusterState, target: str) -> Iterator[Finding]:
+    """Yield a warning for each group, and one for all other members, if they need `DOWNGRADE_FLAG`
+    to return to the etcd version `target`."""
+    newer = (m for m in state.members if needs_downgrade_flag(target, [m.version]))
+    groups = (machines.group_of(state, m.host) for m in newer)
+    for name in sorted({group.name if group else "" for group in groups}):
+        yield finding(
+            "E042",
+            f"group {name}" if name else "etcd",
+            f"needs {DOWNGRADE_FLAG} to run etcd {target} on the data of 3.5.",
+            "Before the run, make the template pass this flag to etcd 3.4. etcd 3.5 rejects it, "
+            "but both versions start with ETCD_NEXT_CLUSTER_VERSION_COMPATIBLE=true."
+            if name
+            else "pawl adds the flag, and removes it in the next upgrade to 3.5. If another tool "
+            "manages etcd's settings, make the same change there.",
+            warn=True,
         )
