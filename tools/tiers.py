@@ -248,6 +248,12 @@ SHARDS = {
         exclusive_labs=_labs("rehearsal"),
         artifacts="rehearsal",
     ),
+    "rollback-readiness": Tier(
+        "The rollback readiness checks and rehearsals, with the binaries of 1.30 to 1.34",
+        suites=(Suite("readiness", ("tests/slow/test_rollback_readiness_binaries.py",)),),
+        artifacts="rollback",
+        newest=False,
+    ),
     "adapters": Tier(
         "The conformance and security tests with the newest releases",
         suites=(Suite("conformance", _REAL_SOFTWARE),),

@@ -23,12 +23,14 @@ SERVE_REMOVED_APIS_ENV = {"KUBE_APISERVER_SERVE_REMOVED_APIS_FOR_ONE_RELEASE": "
 
 
 @contextmanager
-def api_server(executable: Path, etcd: Path, at: Path, *flags: str) -> Iterator[httpx2.Client]:
+def api_server(
+    executable: Path, etcd: Path, at: Path, *flags: str, etcd_port: int = 0
+) -> Iterator[httpx2.Client]:
     """Start the API server and yield an admin client. Logs and data are stored in `at`."""
     client_port, peer_port, port = free_ports(3)
     authority = Authority(at)
     certificate, key = authority.issue("admin", organization="system:masters")
-    tokens, store = _signing_key(at / "tokens.key"), f"http://127.0.0.1:{client_port}"
+    tokens, store = _signing_key(at / "tokens.key"), f"http://127.0.0.1:{etcd_port or client_port}"
     commands = (
         [
             etcd, f"--data-dir={at}/etcd", "--unsafe-no-fsync",

@@ -5,7 +5,7 @@
 The stages can also run separately:
 
     extract MINOR... | schemas [MINOR...] | scheme [MINOR...] | crosscheck | releases | notes |
-    checksums | upstream | etcd | conversions | build | check MINOR...
+    field-gates [MINOR...] | checksums | upstream | etcd | conversions | build | check MINOR...
 
 Most stages read sources from the Go module cache (about 200 MB per minor). `build` needs only the
 committed extracts. `check` derives a minor again and compares the result.
@@ -26,6 +26,7 @@ from . import (
     extract,
     history,
     manifest,
+    new_fields,
     notes,
     openapi,
     releases,
@@ -61,6 +62,11 @@ def main(argv: list[str]) -> int:
             read = {n: scheme.at(kinds, n) for n in tables.MINORS}
             read |= {n: scheme.kinds(sources.directories(n)) for n in _numbers(minors)}
             scheme.FILE.write_bytes(extract.encode(scheme.merge(read)))
+        case ["field-gates", *minors]:
+            gates = json.loads(new_fields.FILE.read_bytes())
+            supported = (n for n in _numbers(minors) if n >= new_fields.OLDEST)
+            gates |= {f"1.{n}": new_fields.field_gates(n) for n in supported}
+            new_fields.FILE.write_bytes(extract.encode(gates))
         case ["crosscheck"]:
             (extract.EXTRACTS / "validate.json").write_bytes(extract.encode(crosscheck.kinds()))
         case ["releases"]:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from . import conversions, extract, history, openapi, scheme, shapes
+from . import conversions, extract, history, new_fields, openapi, scheme, shapes
 from .sources import ETCD, FIRST_MINOR, LAST_MINOR
 
 Row = dict[str, Any]
@@ -40,6 +40,12 @@ NO_DEFAULT = re.compile(
 They were found by comparison with the binaries' --help output.
 """
 
+ADDED_EARLIER = re.compile(
+    r"default-.+-toleration-seconds|aggregator-reject-forwarding-redirect"
+    r"|v|vmodule|log-flush-frequency|AdmissionConfiguration"
+)
+"""Flags and configuration kinds that all supported versions accept, although older extracts lack
+them. They were registered in another package, or backported to patch releases."""
 
 PARTIALLY_LINKED = {"kubeadm", "controller-manager"}
 """Feature packages that only some components link, according to the binaries' --help output.
@@ -93,6 +99,16 @@ class Builder:
             "releases": self.releases_table(),
             "notes": self.notes["notes"],
         }
+        kinds = {
+            definition: kind
+            for n in MINORS
+            for kind, row in self.facts[n]["kinds"].items()
+            if row["what"] == "object" and (definition := self.definition(kind, n))
+        }
+        tables["new_fields"] = new_fields.table(self.history, kinds, tables["gates"])
+        for row in (*tables["flags"], *tables["configurations"]):
+            if ADDED_EARLIER.fullmatch(row.get("flag") or row["kind"]):
+                row["added"] = ""
         tables["disagreements"] = sorted(
             self.disagreements, key=lambda r: (r["table"], r["subject"], r["minor"])
         )

@@ -41,7 +41,7 @@ def main(argv: list[str]) -> int:
             parser.error(f"add one minor at a time; the next one is 1.{sources.LAST_MINOR + 1}")
         sources.PINS.write_text(json.dumps({"kubernetes": f"v{release}"}, indent=1) + "\n")
         minor = release.minor_line
-        stages = [f"extract {minor}", f"schemas {minor}", f"scheme {minor}", *stages]
+        stages[:0] = (f"{name} {minor}" for name in ("extract", "schemas", "scheme", "field-gates"))
     for stage in stages:
         # Each stage is a new process, because the modules read the pins when they are imported.
         started = time.monotonic()

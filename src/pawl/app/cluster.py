@@ -12,6 +12,8 @@ from pathlib import Path
 from typing import Protocol
 
 from pawl.app.check.plan_evidence import PreflightCluster
+from pawl.check.ports.scan import ObjectSource
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.journal import OwnPlans
 from pawl.core.ports.lock import LocalLock
 from pawl.core.verify.checks.pack_runner import PackRunner
@@ -25,6 +27,14 @@ class Cluster(PreflightCluster, Protocol):
 
     @property
     def own_plans(self) -> OwnPlans: ...
+
+    def object_source(self, state: ClusterState, host: str) -> ObjectSource:
+        """Return a reader of the objects that the API server on `host` serves."""
+        ...
+
+    def sandbox_blocker(self) -> str | None:
+        """Return why no sandbox can run this cluster's control plane, or None if one can."""
+        ...
 
     def read_schedule(self) -> None:
         """Reload the maintenance windows and change freezes from disk into `config`.

@@ -27,6 +27,7 @@ from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifacts, ProgressCallback
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.preflight.etcd import snapshot_tools
+from pawl.core.preflight.skew import can_emulate
 from pawl.rehearsal.inputs import Component, ControlPlane, Hop, Inputs
 
 API_SERVER = "kube-apiserver"
@@ -96,7 +97,8 @@ class InputCollector:
         )
 
     def _select_host(self, name: str) -> tuple[str, str]:
-        """Return the oldest running version of a component, and a host that runs it."""
+        """Return the running version of a component that is farthest from the plan's target, and
+        a host that runs it."""
         instances = [
             *((a.version, a.host) for a in self._state.api_servers if name == API_SERVER),
             *((c.version, c.host) for c in self._state.controllers if c.component == name),
@@ -113,7 +115,7 @@ class InputCollector:
                 f"cannot read the version and flags of {name} on any host: {cause}. Run "
                 "`pawl status` for details."
             )
-        version, host = min(readable)
+        version, host = max(readable) if self._plan.is_rollback else min(readable)
         own = self._configuration(host, name)
         if others := sorted(h for _, h in readable if self._configuration(h, name) != own):
             self.gaps.append(f"the {name} flags of {', '.join(others)}, which differ from {host}")
@@ -157,6 +159,21 @@ class InputCollector:
             if any(b.files[name] != checksums[name] for b in planned):
                 self.gaps.append(f"the hosts' build of {name} {version} (its checksum differs)")
         return {file.name: str(file.path) for file in artifact.files}
+
+
+def as_rollback(inputs: Inputs, old: ControlPlane) -> Inputs:
+    """Return the input for a rollback to `old`, through emulation if the API server has it."""
+    server, minor = inputs.current.api_server, Version.parse(old.api_server.version).minor_line
+    finalized, emulating = (
+        replace(server, flags=flags.with_emulation(server.flags, each)) for each in ("", str(minor))
+    )
+    has_emulation = can_emulate(Version.parse(server.version), minor)
+    return replace(
+        inputs,
+        current=replace(inputs.current, api_server=finalized),
+        hops=(),
+        rollback=(replace(old, api_server=emulating), old) if has_emulation else (old,),
+    )
 
 
 def portable_file(path: str, data: bytes) -> bytes:

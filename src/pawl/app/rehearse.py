@@ -6,7 +6,7 @@ A rehearsal only reads from the cluster, so it takes no lock and can be stopped 
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
 
 import msgspec
@@ -14,8 +14,9 @@ from msgspec.structs import replace
 
 from pawl.app.cluster import Cluster
 from pawl.app.observe import observe_with_retry
-from pawl.app.rehearsal_inputs import InputCollector
+from pawl.app.rehearsal_inputs import InputCollector, as_rollback
 from pawl.app.selection import load_plan, require_same_cluster
+from pawl.check.rollback.versions import Downgrade
 from pawl.core.adapters.etcd.snapshot import verified_checksum
 from pawl.core.decision.rehearsal_policy import control_plane_hops
 from pawl.core.engine.run_journal import APPROVALS
@@ -28,6 +29,7 @@ from pawl.core.model.rehearsal import Rehearsal, Verdict
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback, ignore_progress
+from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.ports.journal import Journal
 from pawl.core.preflight import versions
 from pawl.core.report.rehearsal import STAGE_TITLES, stage_outcome
@@ -126,6 +128,34 @@ async def rehearse(
     if keep:
         cluster.journal.append(Rehearsed(at=result.at, run=APPROVALS, result=result))
     return result
+
+
+async def rehearse_rollback(
+    cluster: Cluster,
+    plan: Plan,
+    state: ClusterState,
+    readings: Sequence[HostConfigSnapshot],
+    downgrade: Downgrade,
+    report: ProgressCallback,
+) -> Rehearsal:
+    """Run a rollback to the previous minor version on a new snapshot, and return the result.
+
+    Raises:
+        PawlError: A binary, the flags or the snapshot is unavailable, or the sandbox failed.
+    """
+    sandbox = replace(LOCAL_SANDBOX, blocker=cluster.sandbox_blocker)
+    if reason := unavailable_reason(cluster.config, sandbox):
+        return Rehearsal(verdict=Verdict.NOT_REHEARSED, reason=reason)
+    with tempfile.TemporaryFile() as temporary:
+        member = _snapshot_source(state)
+        collector = InputCollector(plan, state, readings, cluster.artifacts, report)
+        path = f"/proc/self/fd/{temporary.fileno()}"
+        inputs = await collector.collect({plan.target.kubernetes: ""}, path)
+        inputs = as_rollback(inputs, inputs.hops[0].target)
+        report(ArtifactProgress(text=f"Rehearsing the rollback on an etcd snapshot from {member}"))
+        await cluster.etcd.copy_snapshot(member, temporary)
+        inputs = replace(inputs, defaulted_fields=downgrade.defaulted_fields)
+        return await sandbox.rehearse(inputs, lambda stage: report(_stage_line(stage)))
 
 
 def _stage_line(stage: StageProgress) -> ArtifactProgress:

@@ -5,15 +5,14 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from pawl.app.check.inventory import load_ownership
+from pawl.app.check.inventory import load_ownership, owner_lookup
 from pawl.app.kubectl import installed_kubectl
 from pawl.app.wiring import open_session
 from pawl.check.inventory.facts import InventoryFacts
-from pawl.check.ownership import Ownership
 from pawl.check.ports.scan import AuditLogs
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.plan import Plan
-from pawl.core.report.runbook import OwnerLookup, render_refusal, render_runbook
+from pawl.core.report.runbook import render_refusal, render_runbook
 
 
 async def export_runbook(path: Path | None, outcome: Plan | Refused, *, offline: bool) -> str:
@@ -46,14 +45,4 @@ async def export_runbook(path: Path | None, outcome: Plan | Refused, *, offline:
         text
         if is_complete
         else f"{text}\nSome objects were unreadable, so owners may be missing.\n"
-    )
-
-
-def owner_lookup(facts: InventoryFacts, ownership: Ownership) -> OwnerLookup:
-    """Return a function that finds an owner in a workload, the ownership file or a namespace."""
-    declared = {(w.namespace, w.kind, w.name): w.owner for w in facts.workloads}
-    return lambda namespace, kind, name: (
-        declared.get((namespace, kind, name))
-        or ownership.find_owner(kind, namespace, name)
-        or facts.namespace_owners.get(namespace, "")
     )

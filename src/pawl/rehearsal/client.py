@@ -98,7 +98,7 @@ class Client:
 
 
 def list_objects(api: Client, url: str) -> tuple[int, list[Json]]:
-    """Return the HTTP status and all objects of a collection, without their managed fields."""
+    """Return the HTTP status and all objects of a collection, without their managed field sets."""
     items: list[Json] = []
     token = ""
     while True:
@@ -106,7 +106,8 @@ def list_objects(api: Client, url: str) -> tuple[int, list[Json]]:
         if not response.is_success:
             return response.status, []
         for item in response.body.get("items") or ():
-            item["metadata"].pop("managedFields", None)
+            for entry in item["metadata"].get("managedFields") or ():
+                entry.pop("fieldsV1", None)
             items.append(item)
         if not (token := response.body["metadata"].get("continue")):
             return response.status, items

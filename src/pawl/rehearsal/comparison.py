@@ -65,6 +65,7 @@ _SYSTEM_RECORDS = {
 }
 """The resources that the control plane itself creates and deletes, without owner references."""
 _IGNORED_FIELDS = {"status", "metadata.resourceVersion", "metadata.generation", "spec.taints"}
+_IGNORED_FIELDS |= {"metadata.managedFields"}
 _Problem = tuple[str, str, str]
 """The code, subject and message of a finding."""
 
@@ -216,7 +217,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
             if names := [" ".join(filter(None, each)) for each in lost if each in control]:
                 yield "R007", self.before.subject(key), f"no longer includes {abbreviate(names, 5)}"
 
-    def _lost_keys(self) -> Iterator[Key]:
+    def lost_keys(self) -> Iterator[Key]:
         """Yield the objects that are gone, terminating or recreated, apart from routine cleanup."""
         live_uids = set(filter(None, map(_live_uid, self.after.objects.values())))
         ignored = {"pods", *_VOLATILE, *self.after.unlistable}
@@ -240,7 +241,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
         The Kubernetes deprecation policy allows the removal of built-in alpha and beta APIs.
         """
         problems = {}
-        for resource, group in itertools.groupby(sorted(self._lost_keys()), lambda k: k.resource):
+        for resource, group in itertools.groupby(sorted(self.lost_keys()), lambda k: k.resource):
             keys = list(group)
             is_stored = not set(keys).isdisjoint(self.after.stored_objects(resource))
             if is_stored and resource not in self.after.resources:

@@ -61,7 +61,10 @@ class Inputs(msgspec.Struct, frozen=True, kw_only=True):
         etcd: The etcd binary, in the version that the cluster runs.
         etcdutl: The `etcdutl` binary of that release (`etcdctl` for etcd 3.4).
         current: The control plane that the cluster runs now.
-        hops: The upgrades in order. There must be at least one.
+        hops: The upgrades in order. Without any, only the rollback is rehearsed.
+        rollback: The control planes that a rollback from `current` runs, in order.
+        defaulted_fields: The names of the fields that `current` sets by itself. Their loss in
+            such a rollback is not reported.
         machine_ids: The `status.nodeInfo.machineID` of the cluster's nodes. A snapshot that has
             none of them belongs to another cluster. If this is empty, any snapshot is accepted.
     """
@@ -70,5 +73,7 @@ class Inputs(msgspec.Struct, frozen=True, kw_only=True):
     etcd: str
     etcdutl: str
     current: ControlPlane
-    hops: tuple[Hop, ...]
+    hops: tuple[Hop, ...] = ()
+    rollback: tuple[ControlPlane, ...] = ()
+    defaulted_fields: frozenset[str] = frozenset()
     machine_ids: frozenset[str] = frozenset()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any, Literal, NamedTuple
 from urllib.parse import quote
 
@@ -77,12 +78,14 @@ class Outcome(msgspec.Struct, frozen=True):
         fields: The paths of the invalid fields.
         warnings: The path of the field that each warning starts with, or "" if it has none.
         denied_by: The admission policy or plugin that rejected the request, or "" if unknown.
+        dropped: The paths of the fields that the API server removed from a new pod.
     """
 
     status: int = 0
     fields: frozenset[str] = frozenset()
     warnings: frozenset[str] = frozenset()
     denied_by: str = ""
+    dropped: frozenset[str] = frozenset()
 
     @property
     def cause(self) -> str:
@@ -156,6 +159,19 @@ def field(value: Any, *path: str) -> Any:
     for name in path:
         value = value.get(name) if isinstance(value, dict) else None
     return value
+
+
+def lost_fields(old: Any, new: Any, path: str = "") -> Iterator[str]:
+    """Yield the paths of the outermost fields that have a value in `old` and none in `new`."""
+    if isinstance(old, dict) and isinstance(new, dict):
+        for name, value in old.items():
+            if path or name not in ("metadata", "status"):
+                yield from lost_fields(value, new.get(name), f"{path}.{name}".lstrip("."))
+    elif isinstance(old, list) and isinstance(new, list):
+        for pair in zip(old, new, strict=False):  # Admission plugins append items.
+            yield from lost_fields(*pair, path=f"{path}[]")
+    elif old and new is None:
+        yield path
 
 
 def controller_of(value: Json) -> Json:

@@ -15,6 +15,7 @@ from pawl.rehearsal.objects import (
     controller_of,
     field,
     is_generated,
+    lost_fields,
 )
 
 TIMEOUT_STATUSES = (0, 429, 503, 504)
@@ -73,9 +74,11 @@ def requests(
             yield Probe("pod", subject), "POST", url, _pod_of(value, template)
 
 
-def outcome(status: int, body: Json, warnings: Iterable[str]) -> Outcome | None:
+def outcome(
+    status: int, body: Json, warnings: Iterable[str], pod: Json | None = None
+) -> Outcome | None:
     """Reduce the response to a probe to its status and field paths. Return None if the API server
-    was too busy to process the request."""
+    was too busy to process the request. `pod` is the pod that the probe sent, if any."""
     if status in TIMEOUT_STATUSES:
         return None
     paths = (match[1] if (match := _FIELD_PATH.match(text)) else "" for text in warnings)
@@ -85,7 +88,8 @@ def outcome(status: int, body: Json, warnings: Iterable[str]) -> Outcome | None:
     # needs (k8s.io/apiserver, admission/plugin/resourcequota). Only its message identifies it.
     is_over_quota = status == 403 and "exceeded quota: " in str(body.get("message"))
     if 200 <= status < 300 or status in (404, 409) or is_over_quota:
-        return Outcome(warnings=warned)
+        dropped = frozenset(lost_fields(pod, body) if status < 300 else ())
+        return Outcome(warnings=warned, dropped=dropped)
     causes = field(body, "details", "causes") or ()
     fields = frozenset(_SUBSCRIPT.sub("[]", each["field"]) for each in causes if each.get("field"))
     return Outcome(status, fields, warned, denied_by(body))

@@ -23,7 +23,15 @@ from pawl.rehearsal.comparison import Comparison, new_finding
 from pawl.rehearsal.control_plane import SandboxControlPlane
 from pawl.rehearsal.inputs import ControlPlane, Inputs
 from pawl.rehearsal.messages import StageProgress
-from pawl.rehearsal.objects import API_SERVER, CONTROLLER_MANAGER, SCHEDULER, Observation
+from pawl.rehearsal.objects import (
+    API_SERVER,
+    CONTROLLER_MANAGER,
+    SCHEDULER,
+    Json,
+    Observation,
+    Outcome,
+    Probe,
+)
 from pawl.rehearsal.preparation import WEBHOOK_PLUGINS, prepare, require_same_cluster
 from pawl.rehearsal.processes import (
     ComponentFailure,
@@ -32,6 +40,7 @@ from pawl.rehearsal.processes import (
     Processes,
     start_thread,
 )
+from pawl.rehearsal.readiness import readiness_findings
 from pawl.rehearsal.store import Store
 from pawl.rehearsal.stubs import Kubelets, Webhooks
 
@@ -49,6 +58,7 @@ _DESCRIPTIONS: dict[StageName, str] = {
     "api-server": "the upgrade of the API server to {}",
     "target": "the upgrade to {}",
     "write-back": "rewriting all objects with {}",
+    "emulation": "the return of {} to emulation",
     "rollback": "the rollback to {}",
 }
 
@@ -77,6 +87,11 @@ def plan_stages(inputs: Inputs) -> Iterator[Stage]:
         yield Stage("write-back", hop.target, version)
         yield Stage("rollback", source, version)
         source = hop.target
+    if inputs.rollback:
+        yield Stage("control", source)
+    for components in inputs.rollback:
+        name: StageName = "rollback" if components is inputs.rollback[-1] else "emulation"
+        yield Stage(name, components, source.api_server.version)
 
 
 def _has_worked(result: StageResult) -> bool:
@@ -164,7 +179,7 @@ class StageRunner:
         )
 
     def _run_stage(self, stage: Stage, result: StageResult) -> StageResult:
-        if stage.name == "rollback":
+        if stage.name == "rollback" and not self._inputs.rollback:
             return self._roll_back(stage, result)
         first = self._stages[len(self._results) - 1]
         if stage.name == "target" and first.components.api_server != stage.components.api_server:
@@ -227,13 +242,17 @@ class StageRunner:
             before=self._latest,
             after=after,
             stage=description,
-            is_rollback=stage.name == "rollback",
+            is_rollback=stage.name in ("emulation", "rollback"),
         )
+        is_failed = bool(findings or comparison.unlistable())
+        findings += comparison.findings()
+        if self._inputs.rollback:
+            findings = list(readiness_findings(comparison, findings, self._inputs))
         self._latest = after
         result = replace(
             result,
-            status="failed" if findings or comparison.unlistable() else "completed",
-            findings=(*findings, *comparison.findings()),
+            status="failed" if is_failed else "completed",
+            findings=tuple(findings),
             restarted=tuple(comparison.restarted()),
         )
         if _has_worked(result):
@@ -348,7 +367,7 @@ class StageRunner:
         else:
             self._progress("validating objects")
             requests = list(probes.requests(state, self._converted))
-            outcomes = api.map(lambda each: probes.outcome(*api.send(*each[1:])), requests)
+            outcomes = api.map(lambda each: self._probe(*each), requests)
             pairs = [(each[0], out) for each, out in zip(requests, outcomes, strict=True)]
             state.probes = {probe: outcome for probe, outcome in pairs if outcome}
             state.timed_out = frozenset(probe for probe, outcome in pairs if not outcome)
@@ -358,6 +377,10 @@ class StageRunner:
         state.deleted_by, state.rejected_writes = audit.deleted_by.copy(), dict(audit.rejected)
         state.denied_by = audit.denied_by.copy()
         return state
+
+    def _probe(self, probe: Probe, method: str, path: str, body: Json) -> Outcome | None:
+        response = self._plane.api.send(method, path, body)
+        return probes.outcome(*response, pod=body if probe.action == "pod" else None)
 
     def _omit(self, description: str, names: list[str]) -> None:
         if names:

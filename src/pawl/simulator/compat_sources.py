@@ -3,17 +3,20 @@ incompatibility."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from typing import Any
 
 from pawl.check.changelog.facts import ApiFacts
 from pawl.check.inventory.facts import InventoryFacts
 from pawl.check.ports.scan import AuditLogs, FactSink
 from pawl.check.scan.api_verdicts import ApiVerdicts
-from pawl.check.scan.facts import RunningVersion
+from pawl.check.scan.facts import RunningVersion, ScanFact
+from pawl.check.scan.storage_versions import AtRiskResource
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.host_config import FlagRejection, FlagUse, HostUse
 from pawl.core.model.version import Version
 from pawl.core.ports.inuse import HostConfigSnapshot
+from pawl.core.release_data.rows import Api
 from pawl.simulator.world import World
 
 VALIDATED_COMPONENTS = ("kube-apiserver", "kubelet")
@@ -28,6 +31,22 @@ class EmptyScanSource:
 
     async def read(self, take: FactSink) -> None:
         take((RunningVersion(minor=str(Version.parse(self._release).minor_line)),))
+
+
+class FixedObjects:
+    """A simulated `ObjectSource` that serves the given objects in their own API version."""
+
+    def __init__(self, items: Sequence[dict[str, Any]] = ()) -> None:
+        self._items = items
+
+    async def objects(self, versions: Sequence[Api]) -> AsyncIterator[tuple[Api, dict[str, Any]]]:
+        for api in versions:
+            for item in self._items:
+                if (item["apiVersion"], item["kind"]) == (api.api_version, api.kind):
+                    yield api, item
+
+    async def storage_versions(self, resources: Sequence[AtRiskResource]) -> tuple[ScanFact, ...]:
+        return ()
 
 
 class EmptyInventorySource:
@@ -78,6 +97,12 @@ class CompatibleCluster:
         self, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs
     ) -> EmptyScanSource:
         return EmptyScanSource(_oldest(state))
+
+    def object_source(self, state: ClusterState, host: str) -> FixedObjects:
+        return FixedObjects(self._world.manifests)
+
+    def sandbox_blocker(self) -> str | None:
+        return "the cluster is simulated"
 
     def inventory_source(
         self, state: ClusterState | None, logs: AuditLogs, *, clients: bool = True

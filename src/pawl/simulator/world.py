@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -109,6 +110,8 @@ class World:
     releases: dict[tuple[str, str, str], FileChecksums] = field(default_factory=dict)
     """Checksums that replace the default ones of a simulated release's files, by (component,
     version, architecture or "" for any)."""
+    manifests: list[dict[str, Any]] = field(default_factory=list)
+    """The API objects that the rollback readiness checks read."""
     bad_checksums: set[tuple[str, str]] = field(default_factory=set)
     lost_images: set[tuple[str, str, str]] = field(default_factory=set)
     """The (host, component, version) entries whose image was removed or replaced after staging."""

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from pawl.app.check.release_data import load_addon_table, release_data_for
 from pawl.app.check.waivers import WaiverSet
+from pawl.check.inventory.facts import InventoryFacts
 from pawl.check.inventory.inventory import build_inventory, next_minor
 from pawl.check.inventory.report import Inventory
 from pawl.check.ownership import Ownership, decode
@@ -18,6 +19,7 @@ from pawl.core.adapters.yaml_file import read
 from pawl.core.model import waivers as waiver_model
 from pawl.core.model.dates import iso_date
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.report.runbook import OwnerLookup
 
 
 def load_ownership(path: Path | str) -> Ownership:
@@ -62,3 +64,13 @@ async def take_inventory(
     today = iso_date(cluster.clock.now())
     findings, _ = waiver_model.apply(inventory.findings, waivers.for_inventory, today)
     return replace(inventory, findings=findings)
+
+
+def owner_lookup(facts: InventoryFacts, ownership: Ownership) -> OwnerLookup:
+    """Return a function that finds an owner in a workload, the ownership file or a namespace."""
+    declared = {(w.namespace, w.kind, w.name): w.owner for w in facts.workloads}
+    return lambda namespace, kind, name: (
+        declared.get((namespace, kind, name))
+        or ownership.find_owner(kind, namespace, name)
+        or facts.namespace_owners.get(namespace, "")
+    )

@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING
 from pawl.check.adapters.inventory import LiveInventory, processes
 from pawl.check.adapters.scan import ApiServerAddress, AuditLogReader, LiveScan, storage_versions
 from pawl.check.adapters.scan.audit import audit_log_from_flags
+from pawl.check.adapters.scan.live import LiveObjects, StorageVersionReader
 from pawl.check.inventory.facts import WorkloadFact
 from pawl.check.ports.inventory import InventorySource
-from pawl.check.ports.scan import AuditLogs, ScanSource
+from pawl.check.ports.scan import AuditLogs, ObjectSource, ScanSource
 from pawl.check.scan.api_verdicts import ApiVerdicts
 from pawl.check.scan.facts import ScanFact
 from pawl.check.scan.storage_versions import AtRiskResource
@@ -26,6 +27,22 @@ def scan_source(
     session: Session, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs
 ) -> ScanSource:
     """Return the data source for `pawl check scan`, using `state` to locate the audit logs."""
+    return LiveScan(
+        session.list_client,
+        verdicts,
+        servers=[ApiServerAddress(host=name, url=url) for name, url in _servers(session)],
+        logs=_logs(session, state, logs),
+        stored=_storage_reader(session, state),
+    )
+
+
+def object_source(session: Session, state: ClusterState, host: str) -> ObjectSource:
+    """Return a reader of the objects that the API server on `host` serves."""
+    url = dict(_servers(session)).get(host, "")
+    return LiveObjects(session.list_client, url, _storage_reader(session, state))
+
+
+def _storage_reader(session: Session, state: ClusterState) -> StorageVersionReader | None:
     config, inventory = session.config, session.inventory
     flags = (h.component("kube-apiserver").flags for h in state.hosts if "control-plane" in h.roles)
     store = storage_versions.layout_from_flags(next(filter(None, flags), ()))
@@ -34,13 +51,7 @@ def scan_source(
     async def in_etcd(suspects: Sequence[AtRiskResource]) -> tuple[ScanFact, ...]:
         return await storage_versions.read(session.gateway, members, store, suspects)
 
-    return LiveScan(
-        session.list_client,
-        verdicts,
-        servers=[ApiServerAddress(host=name, url=url) for name, url in _servers(session)],
-        logs=_logs(session, state, logs),
-        stored=in_etcd if config.etcd else None,
-    )
+    return in_etcd if config.etcd else None
 
 
 def inventory_source(

@@ -10,7 +10,7 @@ from pawl.app.session.apis import ApiSession
 if TYPE_CHECKING:
     from pawl.app.factories.measuring import MetricsWiring
     from pawl.check.ports.inventory import InventorySource
-    from pawl.check.ports.scan import AuditLogs, ScanSource
+    from pawl.check.ports.scan import AuditLogs, ObjectSource, ScanSource
     from pawl.check.scan.api_verdicts import ApiVerdicts
     from pawl.core.model.facts.cluster import ClusterState
     from pawl.core.model.facts.host_config import HostUse
@@ -88,6 +88,16 @@ class Session(ApiSession):
         from pawl.app.factories import sources
 
         return sources.scan_source(self, verdicts, state, logs)
+
+    def object_source(self, state: ClusterState, host: str) -> ObjectSource:
+        from pawl.app.factories import sources
+
+        return sources.object_source(self, state, host)
+
+    def sandbox_blocker(self) -> str | None:
+        from pawl.rehearsal.launcher import sandbox_blocker
+
+        return sandbox_blocker()
 
     def inventory_source(
         self, state: ClusterState | None, logs: AuditLogs, *, clients: bool = True

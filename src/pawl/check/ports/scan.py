@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 import msgspec
 
 from pawl.check.scan.api_verdicts import ApiVerdicts
 from pawl.check.scan.facts import ScanFact
 from pawl.check.scan.requests import AUDIT_DAYS
+from pawl.check.scan.storage_versions import AtRiskResource
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.config import Config
+from pawl.core.release_data.rows import Api
 
 FactSink = Callable[[Iterable[ScanFact]], None]
 """A callback that receives the records of a cluster scan in batches. Each batch is freed before the
@@ -44,6 +46,22 @@ class ScanSource(Protocol):
         metrics and audit logs that it reads. A source that fails produces an `UnavailableSource`
         record instead of an exception.
         """
+        ...
+
+
+class ObjectSource(Protocol):
+    """Reads whole objects for the rollback readiness checks."""
+
+    def objects(self, versions: Sequence[Api]) -> AsyncIterator[tuple[Api, dict[str, Any]]]:
+        """Yield the objects of one resource, in the first of `versions` that the cluster serves.
+
+        Raises:
+            PawlError: The resource is served, but could not be listed.
+        """
+        ...
+
+    async def storage_versions(self, resources: Sequence[AtRiskResource]) -> tuple[ScanFact, ...]:
+        """Find the objects that etcd stores in one of the given API versions."""
         ...
 
 

@@ -17,7 +17,9 @@ from pawl.core.model.findings import Finding
 ACCEPT_FAILURE = "failed-rehearsal"
 """The name of the approval with which an operator accepts the findings of a failed rehearsal."""
 
-StageName = Literal["prepare", "control", "api-server", "target", "write-back", "rollback"]
+StageName = Literal[
+    "prepare", "control", "api-server", "target", "write-back", "emulation", "rollback"
+]
 
 
 class Verdict(enum.StrEnum):

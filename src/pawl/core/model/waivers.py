@@ -50,6 +50,7 @@ RELEASE_NOTE, UNKNOWN_TARGET = "PAWL-K001", "PAWL-K003"
 """The codes of two findings that cannot be waived, because they are accepted in other ways. An
 operator accepts a release note by acknowledging it, and an unknown target version with
 `--allow-untested`."""
+ROLLBACK_DATA_LOSS = "PAWL-B001"
 UNSUPPORTED_VERSION = "PAWL-H032"
 NOT_READ = "not-read"
 """The rule name for waiving files that could not be read."""
@@ -61,7 +62,7 @@ _RULE_PATTERNS = ("api_version", "kind", "namespace", "name")
 
 def is_waivable(code: str) -> bool:
     """Return whether an operator may accept a finding with this code instead of fixing it."""
-    if code in (RELEASE_NOTE, UNKNOWN_TARGET):
+    if code in (RELEASE_NOTE, UNKNOWN_TARGET, ROLLBACK_DATA_LOSS):
         return False
     return code in WAIVABLE_EXCEPTIONS or not code.startswith(UNWAIVABLE_PREFIXES)
 

@@ -142,15 +142,8 @@ def removed_flags(upgrade: ComponentUpgrade) -> Iterator[Finding]:
             )
 
 
-def admission_plugins(upgrade: ComponentUpgrade) -> Iterator[Finding]:
-    """Report removed admission plugins, which prevent the API server from starting."""
-    if upgrade.component != "kube-apiserver":
-        return
-    gone = {
-        p.plugin: p
-        for p in upgrade.tables.plugins
-        if minor_sort_key(p.removed) <= minor_sort_key(upgrade.target)
-    }
+def configured_plugins(upgrade: ComponentUpgrade) -> list[tuple[str, str, Location]]:
+    """Return each admission plugin that an API server names, with its setting and location."""
     configured = [
         (plugin.strip(), f"--{flag.name}", upgrade.location(flag.path, flag.line))
         for flag in upgrade.use.of(upgrade.component)
@@ -158,7 +151,7 @@ def admission_plugins(upgrade: ComponentUpgrade) -> Iterator[Finding]:
                          "admission-control")
         for plugin in flag.value.split(",")
     ]  # fmt: skip
-    configured += [
+    return configured + [
         (
             setting.value,
             "AdmissionConfiguration",
@@ -169,7 +162,18 @@ def admission_plugins(upgrade: ComponentUpgrade) -> Iterator[Finding]:
         for setting in document.settings
         if setting.key.startswith("plugins[") and setting.key.endswith("].name")
     ]
-    for plugin, source, where in configured:
+
+
+def admission_plugins(upgrade: ComponentUpgrade) -> Iterator[Finding]:
+    """Report removed admission plugins, which prevent the API server from starting."""
+    if upgrade.component != "kube-apiserver":
+        return
+    gone = {
+        p.plugin: p
+        for p in upgrade.tables.plugins
+        if minor_sort_key(p.removed) <= minor_sort_key(upgrade.target)
+    }
+    for plugin, source, where in configured_plugins(upgrade):
         if row := gone.get(plugin):
             yield finding(
                 "U004",

@@ -142,6 +142,33 @@ class FieldChange(Row, frozen=True, kw_only=True):
     where: dict[str, tuple[str, ...]]
 
 
+class NewField(Row, frozen=True, kw_only=True):
+    """An API field that needs a version or a feature gate, or that contains such a field.
+
+    Attributes:
+        definition: The type that has the field, or "group/version/Kind" for a whole object.
+        type: The `definition` of the field's value, list items or map values.
+        added: The first minor version with the field, or "" if every supported one has it.
+        gates: The feature gates without which the API server drops the field. The gates of the
+            field `kind` apply to the whole API.
+        values: A regular expression. If it is set, the gates only allow the JSON values in which
+            it finds a match.
+        default: A regular expression for the JSON values that mean the same as an absent field.
+            Without one, only `false` does.
+        derived_from: The start of a key from which the API server itself fills in the field.
+    """
+
+    definition: str
+    field: str
+    type: str = ""
+    is_map: bool = False
+    added: str = ""
+    gates: tuple[str, ...] = ()
+    values: str = ""
+    default: str = ""
+    derived_from: str = ""
+
+
 class Stage(msgspec.Struct, frozen=True, kw_only=True):
     """The maturity stage and default value of a feature gate, starting with version `minor`."""
 

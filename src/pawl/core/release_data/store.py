@@ -19,6 +19,7 @@ from pawl.core.release_data.rows import (
     FieldChange,
     Flag,
     InTree,
+    NewField,
     Plugin,
     Release,
     VersionRequirement,
@@ -52,6 +53,7 @@ class ReleaseData:
     gates = _lazy_table("gates", FeatureGate)
     flags = _lazy_table("flags", Flag)
     fields = _lazy_table("fields", FieldChange)
+    new_fields = _lazy_table("new_fields", NewField)
     releases = _lazy_table("releases", Release)
     requirements = _lazy_table("requirements", VersionRequirement)
     addons = _lazy_table("addons", AddonApi)

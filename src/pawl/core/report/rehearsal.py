@@ -20,6 +20,7 @@ STAGE_TITLES: dict[StageName, str] = {
     "api-server": "Upgrade the API server to {}",
     "target": "Upgrade the control plane to {}",
     "write-back": "Rewrite all objects with {}",
+    "emulation": "Return {} to emulation",
     "rollback": "Roll back to {}",
 }
 """The display names of the stages, as templates for the stage's version."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from typing import Any
 
 import msgspec
 
@@ -32,7 +33,7 @@ from pawl.core.adapters.kube.objects import VersionInfo
 from pawl.core.model.endpoints import with_port
 from pawl.core.model.errors import PawlError
 from pawl.core.model.version import minor_of, parse_reported_version
-from pawl.core.release_data.rows import minor_sort_key
+from pawl.core.release_data.rows import Api, minor_sort_key
 
 MAX_CONCURRENT_LISTS = 4
 """The number of concurrent list requests. It is low because each uses API server memory."""
@@ -185,6 +186,32 @@ class LiveScan:
             *(metrics.read(self._client, s.host, s.url) for s in servers)
         ):
             take(facts)
+
+
+class LiveObjects:
+    """The `ObjectSource` of a live cluster. `base` is the URL of the API server to query."""
+
+    def __init__(self, client: KubeClient, base: str, stored: StorageVersionReader | None) -> None:
+        self._client, self._base, self._stored = client, base, stored
+
+    async def objects(self, versions: Sequence[Api]) -> AsyncIterator[tuple[Api, dict[str, Any]]]:
+        for api in versions:
+            path = f"/{'apis' if api.group else 'api'}/{api.api_version}/{api.resource}"
+            pages = self._client.paginate(path, dict[str, Any], scan=True, base=self._base)
+            try:
+                async for page, _ in pages:
+                    for item in page.items or ():
+                        yield api, item
+                return
+            except KubeRefused as error:
+                if error.code != 404 or not api.group:  # The core group is always served.
+                    raise
+
+    async def storage_versions(self, resources: Sequence[AtRiskResource]) -> tuple[ScanFact, ...]:
+        if self._stored is None:
+            why = "pawl.yaml has no `etcd` section"
+            return tuple(UnavailableSource(where=f"etcd/{r.name}", why=why) for r in resources)
+        return await self._stored(resources)
 
 
 async def _forward_batches(batches: AsyncIterator[tuple[ScanFact, ...]], take: FactSink) -> None:

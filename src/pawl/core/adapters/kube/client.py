@@ -282,6 +282,7 @@ class KubeClient:
         accept: str = JSON,
         *,
         scan: bool = False,
+        base: str = "",
     ) -> AsyncIterator[tuple[Page[T], bytes]]:
         """Yield each page of a Kubernetes list, both decoded and as the response body.
 
@@ -290,6 +291,7 @@ class KubeClient:
                 their size, and an expired continue token is replaced once by the token in the
                 error. The pages are then not a consistent snapshot, so a drain or a watch must not
                 use this.
+            base: The URL of one API server. By default, the cluster endpoint is used.
 
         Raises:
             KubeRefused: The API rejected a request.
@@ -299,11 +301,11 @@ class KubeClient:
         query = {"limit": str(FIRST_SCAN_LIMIT if scan else PAGE_SIZE), **(params or {})}
         while True:
             try:
-                body = await self.raw(path, query, accept=accept)
+                body = await self.raw(path, query, accept=accept, base=base)
             except KubeRefused as error:
                 if not (scan and error.code == GONE and (token := error.failure.metadata.more)):
                     raise
-                body = await self.raw(path, query | {"continue": token}, accept=accept)
+                body = await self.raw(path, query | {"continue": token}, accept=accept, base=base)
             page: Page[T] = self._decode(path, body, kind[item])
             yield page, body
             if not page.metadata.more:

@@ -62,6 +62,13 @@ SUBJECTS = (
 CODES: dict[str, str] = {
     **REGISTRY.codes,
     "PAWL-A011": "the cloud controller manager would violate the version skew policy",
+    "PAWL-B001": "a rollback would lose data or make it unreadable",
+    "PAWL-B002": "the old version does not serve an API in use",
+    "PAWL-B003": "the old version drops or rejects a field in use",
+    "PAWL-B004": "a component setting needs the new version",
+    "PAWL-B005": "an add-on needs the new version",
+    "PAWL-B006": "a rollback readiness check could not read its data",
+    "PAWL-B007": "the old version fails in the rehearsal of the rollback",
     "PAWL-C029": "the rollback is best effort",
     "PAWL-G012": "a template would skip an intermediate version",
     "PAWL-P001": "the target cannot be reached as requested",

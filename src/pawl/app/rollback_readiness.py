@@ -1,0 +1,185 @@
+"""Check whether a cluster is ready to return to the previous minor version.
+
+The checks compare the cluster with the release data, and a rehearsal finds the remaining problems.
+Both only read from the cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from pawl.app.check.inventory import load_ownership, owner_lookup
+from pawl.app.check.plan_evidence import validate_flags_locally
+from pawl.app.check.release_data import load_addon_table, release_data_for
+from pawl.app.check.waivers import load_if_exists
+from pawl.app.cluster import Cluster
+from pawl.app.plan import skipped_checks
+from pawl.app.rehearse import rehearse_rollback
+from pawl.check.inventory.facts import InventoryFacts
+from pawl.check.ports.scan import AuditLogs, ObjectSource
+from pawl.check.rollback.components import add_on_findings, new_settings
+from pawl.check.rollback.objects import ObjectCheck, undecodable_objects
+from pawl.check.rollback.versions import Downgrade
+from pawl.check.scan.facts import UnavailableSource, UnreadableObjects
+from pawl.core.model import waivers
+from pawl.core.model.dates import iso_date
+from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.effective_version import effective_api_server_minor
+from pawl.core.model.findings import Finding, Location, Subject, finding
+from pawl.core.model.plan import Plan, SkippedCheck
+from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
+from pawl.core.model.version import Version
+from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback, ignore_progress
+from pawl.core.ports.inuse import HostConfigSnapshot
+from pawl.core.preflight.removed import ComponentUpgrade
+from pawl.core.report.runbook import OwnerLookup
+
+
+async def with_readiness(
+    cluster: Cluster, plan: Plan, state: ClusterState, report: ProgressCallback = ignore_progress
+) -> Plan:
+    """Return a plan that lowers the API servers' minor version, with its readiness findings.
+
+    Args:
+        plan: The rollback plan. Its target is the old Kubernetes release.
+        state: The cluster state from which the plan was made.
+        report: Receives the progress of the checks and the rehearsal.
+
+    Raises:
+        Refused: A blocker has no waiver. The error lists all such blockers.
+    """
+    config, old = cluster.config, Version.parse(plan.target.kubernetes)
+    report(ArtifactProgress(text=f"Checking whether the cluster is ready for Kubernetes {old}"))
+    # An API server that emulates the old version already hides the new APIs.
+    server = max(
+        state.api_servers, key=lambda a: effective_api_server_minor(a, state) or old.minor_line
+    )
+    new = max(Version.parse(server.version or str(old)), Version(old.major, old.minor + 1, 0))
+    readings = [r for r in await cluster.read_host_usage() if state.host(r.use.host)]
+    uses = (r.use for r in readings if r.use.host == server.host)
+    flags = [flag.flag for use in uses for flag in use.of("kube-apiserver")]
+    downgrade = Downgrade(release_data_for(config), str(new.minor_line), str(old.minor_line), flags)
+    skipped = {name: why for name, why in skipped_checks((), config).items() if name != "changelog"}
+    objects, facts, found = ObjectCheck(downgrade), InventoryFacts(), list[Finding]()
+    if not downgrade.data.covers(downgrade.new):
+        found.append(_unread("release data", f"this pawl version ends at {downgrade.data.newest}"))
+    if "scan" not in skipped:
+        found += await check_objects(cluster.object_source(state, server.host), objects)
+    if "hosts" not in skipped:
+        found += await _check_settings(cluster, state, readings, downgrade, old)
+    if "inventory" not in skipped:
+        try:
+            facts = await cluster.inventory_source(None, AuditLogs(), clients=False).read()
+        except PawlError as error:
+            found.append(_unread("add-ons", str(error)))
+        found += (_unread(each.source, each.why) for each in facts.unread)
+        addons = load_addon_table(config.findings.addons)
+        found += add_on_findings(facts, addons, new, old, _reverted_add_ons(plan, state))
+    try:
+        rehearsal = await rehearse_rollback(cluster, plan, state, readings, downgrade, report)
+        found += rehearsal.findings
+        reason = rehearsal.reason
+    except PawlError as error:
+        reason = " ".join(str(error).split())
+    skipped |= {"rehearsal of the rollback": reason.rstrip(".")} if reason else {}
+
+    lookup = owner_lookup(facts, load_ownership(config.findings.owners))
+    accepted = load_if_exists(Path(config.findings.waivers)).by_code
+    owned = sorted(_with_owners(found, objects, lookup), key=lambda f: (f.severity.rank, f.code))
+    marked, used, _, _ = waivers.mark(owned, accepted, iso_date(state.taken_at))
+    if blockers := [each for each in marked if each.is_blocking]:
+        raise Refused([waivers.format_blocker(each) for each in blockers], blockers)
+    gaps = (SkippedCheck(name=name, why=why) for name, why in skipped.items())
+    return replace(
+        plan,
+        findings=(*marked, *plan.findings),
+        waivers=tuple(sorted({*plan.waivers, *used})),
+        skipped_checks=(*plan.skipped_checks, *gaps),
+    ).with_digest()
+
+
+async def check_objects(source: ObjectSource, check: ObjectCheck) -> list[Finding]:
+    """Read all objects that a rollback can affect, and return their findings."""
+    found = []
+    for versions in check.downgrade.affected_resources():
+        try:
+            async for api, item in source.objects(versions):
+                check.add(versions, api, item)
+        except PawlError as error:
+            found.append(_unread(f"resource {versions[0].resource}", str(error)))
+    for fact in await source.storage_versions(list(check.at_risk.values())):
+        if isinstance(fact, UnreadableObjects):
+            found.append(undecodable_objects(fact, check.downgrade.old))
+        elif isinstance(fact, UnavailableSource):
+            found.append(_unread(fact.where, fact.why))
+    return [*found, *check.findings()]
+
+
+async def _check_settings(
+    cluster: Cluster,
+    state: ClusterState,
+    readings: Sequence[HostConfigSnapshot],
+    downgrade: Downgrade,
+    old: Version,
+) -> list[Finding]:
+    """Compare the hosts' settings with the release data, and then test them with old binaries."""
+
+    def report(host: str, name: str, problem: str, where: Location | str) -> Finding:
+        # pawl cannot read the settings of the template that replaces a machine.
+        is_replaced = bool((facts := state.host(host)) and facts.group)
+        remedy = "Remove the setting and restart the component, one host at a time."
+        if is_replaced:
+            remedy = "Check that the template for the old version does not have this setting."
+        subject = Subject(name, host=host, part=f"{where} {problem}")
+        return finding("B004", subject, problem, remedy, warn=is_replaced, where=where)
+
+    names = [name for name in (*CONTROL_PLANE, *WORKER) if any(r.use.of(name) for r in readings)]
+    found = [
+        report(use.host, name, f"uses {setting}, which {name} {old} does not have.", where)
+        for use in (reading.use for reading in readings)
+        for name in names
+        for setting, where in new_settings(
+            ComponentUpgrade(use, name, downgrade.old, downgrade.data)
+        )
+    ]
+    if not found and "binaries" not in cluster.config.findings.skip:
+        binaries = [(name, str(old)) for name in names]
+        _, _, rejected = await validate_flags_locally(
+            cluster.flag_validator, readings, binaries, ""
+        )
+        found += (
+            report(r.host, r.component, f"would not start with {old}: {r.complaint}", r.where)
+            for r in rejected
+        )
+    unread = (_unread(f"{u.source} on {r.use.host}", u.why) for r in readings for u in r.use.unread)
+    return [*found, *unread]
+
+
+def _reverted_add_ons(plan: Plan, state: ClusterState) -> set[str]:
+    after = state
+    for step in plan.steps:
+        after = step.action.after(after)
+    return {each.workload for each in state.add_ons if after.add_on(each.workload) != each}
+
+
+def _unread(source: str, why: str) -> Finding:
+    remedy = "Fix the error, or check by hand that it needs nothing from the new version."
+    return finding("B006", source, f"could not be read: {why}", remedy)
+
+
+def _with_owners(
+    found: Iterable[Finding], objects: ObjectCheck, lookup: OwnerLookup
+) -> Iterator[Finding]:
+    """Yield the first finding for each problem, with the object's owner or else its writers."""
+    unique: dict[tuple[str, str], Finding] = {}
+    for each in found:
+        unique.setdefault((each.subject, each.about.part or each.message), each)
+    for each in unique.values():
+        about, writers = each.about, objects.writers.get(each.subject)
+        owner = objects.owners.get(each.subject) or lookup(about.namespace, about.kind, about.name)
+        origin = f" Owner: {owner}." if owner else f" Written by {writers}." if writers else ""
+        yield replace(each, message=f"{each.message.rstrip('.')}.{origin}")

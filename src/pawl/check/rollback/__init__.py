@@ -1,0 +1,1 @@
+"""Checks whether a cluster is ready to return to the previous minor version."""

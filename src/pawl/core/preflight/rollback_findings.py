@@ -1,0 +1,47 @@
+"""The findings about objects that both the rollback readiness checks and a rehearsal report."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.settings.layout import CONTROL_PLANE
+
+
+def client_writes(item: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return an object's `managedFields` entries, except for those of the control plane."""
+    return [
+        entry
+        for entry in item["metadata"].get("managedFields") or ()
+        if not entry.get("manager", "").startswith((*CONTROL_PLANE, "api-priority-and-fairness-"))
+    ]
+
+
+def is_system_object(item: Mapping[str, Any]) -> bool:
+    """Return whether only the control plane wrote an object, such as the default ServiceCIDR."""
+    return bool(item["metadata"].get("managedFields")) and not client_writes(item)
+
+
+def hidden_object(subject: Subject, old: str) -> Finding:
+    """Return the finding for an object whose API the Kubernetes version `old` does not serve."""
+    return finding(
+        "B002",
+        subject,
+        f"Kubernetes {old} does not serve this kind. The object stays in etcd, but is invisible "
+        "and has no effect until the next upgrade.",
+        "Check that nothing depends on the object, and delete it.",
+    )
+
+
+def field_finding(subject: Subject, path: str, effect: str, code: str = "B003") -> Finding:
+    """Return the finding for a field. It is identified by the object and the field's name, because
+    a pod and its template have different paths."""
+    return finding(
+        code,
+        replace(subject, part=path.rpartition(".")[2]),
+        f"sets {path}, {effect}.",
+        "Change the manifest so that it does not need this setting, and apply it.",
+    )

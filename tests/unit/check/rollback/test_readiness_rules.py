@@ -1,0 +1,155 @@
+"""The objects, settings and add-ons that prevent a return to the previous minor version."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from pawl.app.check.release_data import load_addon_table
+from pawl.app.rollback_readiness import check_objects
+from pawl.check.inventory.facts import Container, InventoryFacts, Release, WorkloadFact
+from pawl.check.rollback.components import add_on_findings, new_settings
+from pawl.check.rollback.objects import ObjectCheck
+from pawl.check.rollback.versions import Downgrade
+from pawl.core.model.facts.host_config import Document, FlagUse, HostUse
+from pawl.core.model.version import Version
+from pawl.core.preflight.removed import ComponentUpgrade
+from pawl.core.release_data.store import default_release_data
+from pawl.simulator.compat_sources import FixedObjects
+
+Json = dict[str, Any]
+DATA = default_release_data()
+LIMITS = {"limits": {"memory": "1Gi"}}
+
+
+def item(api: str, kind: str, by: str = "helm", meta: Json | None = None, **spec: Any) -> Json:
+    metadata = {"name": "a", "managedFields": [{"manager": by, "apiVersion": api}], **(meta or {})}
+    return {"apiVersion": api, "kind": kind, "metadata": metadata, "spec": spec}
+
+
+def workload(**pod: Any) -> Json:
+    return item("apps/v1", "Deployment", template={"spec": pod})
+
+
+def check(new: int, *items: Json, flags: str = "") -> list[str]:
+    objects = ObjectCheck(Downgrade(DATA, f"1.{new}", f"1.{new - 1}", flags.split()))
+    found = asyncio.run(check_objects(FixedObjects(items), objects))
+    return [f"{f.code[5:]} {f.about.part or f.about.kind}" for f in found]
+
+
+RULE = {"properties": {"a": {"items": {"x-kubernetes-validations": [{"reason": "Forbidden"}]}}}}
+CRD = "apiextensions.k8s.io/v1", "CustomResourceDefinition"
+APP_ARMOR = {"appArmorProfile": {"type": "Unconfined"}}
+
+
+@pytest.mark.parametrize(
+    ("new", "used", "expected"),
+    [
+        (25, item("batch/v1", "CronJob", timeZone="UTC"), "B003 timeZone"),
+        (26, item("batch/v1", "Job", podFailurePolicy={"rules": [{}]}), "B003 podFailurePolicy"),
+        (27, item("v1", "PersistentVolume", accessModes=["ReadWriteOncePod"]), "B003 accessModes"),
+        (28, item(*CRD, versions=[{"schema": {"openAPIV3Schema": RULE}}]), "B001 reason"),
+        (29, workload(initContainers=[{"restartPolicy": "Always"}]), "B003 restartPolicy"),
+        (29, item("flowcontrol.apiserver.k8s.io/v1", "FlowSchema"), "B002 FlowSchema"),
+        (30, workload(securityContext=APP_ARMOR), "B001 appArmorProfile"),
+        (31, item("v1", "Service", trafficDistribution="PreferClose"), "B003 trafficDistribution"),
+        (32, workload(containers=[{"env": [{"name": "a:b"}]}]), "B003 name"),
+        (33, workload(hostUsers=False), "B003 hostUsers"),
+        (34, workload(resources=LIMITS), "B003 resources"),
+        (34, item("resource.k8s.io/v1", "DeviceClass"), "B002 DeviceClass"),
+        (35, workload(volumes=[{"image": {"reference": "a"}}]), "B003 image"),
+        (36, item("v1", "Service", meta={"name": "1a"}), "B003 metadata"),
+        (37, item("autoscaling/v2", "HorizontalPodAutoscaler", minReplicas=0), "B003 minReplicas"),
+    ],
+)
+def test_feature_is_reported_only_for_its_own_version(new: int, used: Json, expected: str) -> None:
+    assert check(new, used) == [expected]
+    assert check(new + 1, used) == []
+
+
+@pytest.mark.parametrize("new", range(25, 38))
+def test_defaults_and_system_objects_are_not_reported(new: int) -> None:
+    container = {"env": [{"name": "A_b.c"}], "securityContext": {"procMount": "Default"}}
+    annotated = {"annotations": {"container.apparmor.security.beta.kubernetes.io/a": "unconfined"}}
+    retain = {"whenDeleted": "Retain", "whenScaled": "Retain"}
+    assert not check(
+        new,
+        workload(containers=[container], hostUsers=True, tolerations=[{"operator": "Exists"}]),
+        item("apps/v1", "StatefulSet", persistentVolumeClaimRetentionPolicy=retain),
+        item("apps/v1", "StatefulSet", updateStrategy={"rollingUpdate": {"maxUnavailable": 1}}),
+        item("batch/v1", "Job", podReplacementPolicy="TerminatingOrFailed"),
+        item("storage.k8s.io/v1", "CSIDriver", seLinuxMount=False),
+        item("v1", "PersistentVolumeClaim", resources={"requests": {"storage": "1Gi"}}),
+        item("v1", "Pod", meta=annotated, securityContext=APP_ARMOR),
+        item("v1", "Pod", resources=LIMITS) | {"status": {"phase": "Succeeded"}},
+        item("networking.k8s.io/v1", "ServiceCIDR", by="kube-apiserver"),
+    )
+
+
+def test_features_that_flags_enable_in_the_old_version_are_not_reported() -> None:
+    used = workload(resources=LIMITS), item("resource.k8s.io/v1beta1", "DeviceClass")
+    api = "--runtime-config=resource.k8s.io/v1beta1"
+    gates = "--feature-gates=PodLevelResources=true,DynamicResourceAllocation=true"
+    assert check(34, *used, flags=api) == ["B003 resources", "B002 DeviceClass"]
+    assert check(34, *used, flags=gates) == ["B002 DeviceClass"]
+    assert check(34, *used, flags=f"{api} {gates}") == []
+
+
+def test_injected_field_is_reported_for_the_workload_and_old_revisions_are_not() -> None:
+    def owned_by(kind: str) -> Json:
+        return {"ownerReferences": [{"kind": kind, "name": "a", "controller": True}]}
+
+    template = {"spec": {"resourceClaims": [{"name": "gpu"}]}}
+    revision = item("apps/v1", "ReplicaSet", meta=owned_by("Deployment"), template=template)
+    pod = item("v1", "Pod", meta=owned_by("ReplicaSet"), resources=LIMITS)
+    objects = ObjectCheck(Downgrade(DATA, "1.34", "1.33"))
+    (found,) = asyncio.run(check_objects(FixedObjects([revision, pod, pod]), objects))
+    assert found.sentence().startswith("PAWL-B003 Deployment a: has a pod that sets spec.resources")
+
+
+def test_settings_are_reported_only_if_the_old_version_lacks_them() -> None:
+    name = "kube-apiserver"
+    flags = """--coordinated-leadership-retry-period=2s --default-not-ready-toleration-seconds=300
+        --feature-gates=EnvFiles=false,PodLevelResources=true
+        --runtime-config=resource.k8s.io/v1,api/all --enable-admission-plugins=PodTopologyLabels"""
+    use = HostUse(
+        host="a",
+        flags=tuple(FlagUse(component=name, flag=flag, path="f") for flag in flags.split()),
+        documents=tuple(
+            Document(component=name, role="", path="f", api_version="a/v1", kind=kind)
+            for kind in ("AuthenticationConfiguration", "AdmissionConfiguration")
+        ),
+    )
+
+    def missing(old: str) -> set[str]:
+        return {setting for setting, _ in new_settings(ComponentUpgrade(use, name, old, DATA))}
+
+    assert missing("1.34") == set()
+    assert missing("1.33") == {
+        *("--coordinated-leadership-retry-period", "--runtime-config=resource.k8s.io/v1"),
+        *("the feature gate EnvFiles", "a/v1 AuthenticationConfiguration"),
+    }
+    assert missing("1.32") - missing("1.33") == {"the admission plugin PodTopologyLabels"}
+
+
+def test_add_on_that_needs_the_new_version_is_reported_unless_the_plan_reverts_it() -> None:
+    container = Container(name="a", image="registry.k8s.io/kube-proxy:v1.34.3")
+    facts = InventoryFacts(
+        workloads=(
+            WorkloadFact(kind="DaemonSet", namespace="n", name="a", containers=(container,)),
+        ),
+        releases=tuple(
+            Release(namespace="n", name=v, chart="c", version="1", kube_version=f">={v}.0-0")
+            for v in ("1.33", "1.34")
+        ),
+    )
+
+    def blockers(*reverted: str) -> list[str]:
+        versions = Version(1, 34, 3), Version(1, 33, 4)
+        found = add_on_findings(facts, load_addon_table(()), *versions, reverted)
+        return [f.subject for f in found if f.is_blocking]
+
+    assert blockers() == ["DaemonSet n/a", "Helm release n/1.34"]
+    assert blockers("n/DaemonSet/a") == ["Helm release n/1.34"]
