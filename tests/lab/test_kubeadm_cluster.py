@@ -250,7 +250,8 @@ def test_full_upgrade_that_is_killed_midway_loses_nothing(kubeadm_lab: Lab, tmp_
 
     add_ons = "k8s-app in (kube-proxy, kube-dns)"
     assert images(cluster, "kube-system", add_ons) == {"kube-proxy:v1.37.0", "coredns:v1.14.6"}
-    pawl("rollback", "--yes", "--no-probe")
+    *_, kept = (s["id"] for s in pawl.steps if s["id"].startswith("control-plane/"))
+    pawl("rollback", "--to-step", kept, "--yes", "--no-probe")
     assert images(cluster, "kube-system", add_ons) == {"kube-proxy:v1.36.0", "coredns:v1.14.2"}
     assert workers(pawl) == {"worker-1": "1.36.0", "worker-2": "1.36.0"}
 

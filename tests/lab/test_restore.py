@@ -20,17 +20,15 @@ def test_snapshot_restore_rolls_back_a_finalized_control_plane(etcd_cluster: Clu
     pawl = cluster.operator()
     pawl.plan("--to", NEW, "--only", "control-plane")
     (backup,) = [s["id"] for s in pawl.steps if s["action"]["kind"] == "backup-etcd"]
-    assert {s["rollback"]["name"] for s in pawl.steps if "/finalize/" in s["id"]} == {"snapshot"}
     pawl.run()
     run = pawl.json("runs")[0]["run"]
     assert api_server(cluster) == (NEW, NEW_MINOR)
     cluster.etcdctl("etcd-1", "put", KEY, "after")
 
-    for what in ("controllers go back", "the old binaries are staged"):
-        output = pawl("rollback", run, "--yes", "--no-probe")
-        assert "done: " in output, (what, output)
-        assert api_server(cluster) == (NEW, NEW_MINOR)
-    refused = pawl.ended("rollback", run, "--yes", "--no-probe")
+    words = ("rollback", run, "--to-step", backup, "--yes", "--no-probe")
+    assert "done: " in pawl(*words)  # reverts the controllers, and stages the old binaries
+    assert api_server(cluster) == (NEW, NEW_MINOR)
+    refused = pawl.ended(*words)
     assert refused.returncode == 2, refused
     assert f" {run} --to-step {backup} --yes --allow-data-loss" in refused.stderr
 

@@ -124,7 +124,7 @@ async def test_unhealthy_canary_stops_the_run_before_the_second_api_server() -> 
 async def test_both_snapshots_are_offered_after_the_point_of_no_return() -> None:
     cluster = old_cluster()
     await crash_upgrade(cluster, TARGET, f"{HOP}/upgrade/cp-2", "enable-balancer")
-    newer, older = (await find_rollback_options(cluster.session(), RUN)).paths
+    _, newer, older = (await find_rollback_options(cluster.session(), RUN)).paths
     assert newer.to_step == f"{HOP}/backup-before-control-plane-finalize"
     assert older.to_step == f"{HOP}/backup-before-canary"
     assert ["canary's writes" in o.path.description for o in (newer, older)] == [True, False]
@@ -144,7 +144,7 @@ async def test_every_offered_rollback_works_after_a_crash_within_a_step(
     assert found.paths
     if host == "cp-2":
         still_old = effect in ("drain-balancer", "stop")
-        assert found.paths[0].path.name == ("best-effort" if still_old else "snapshot")
+        assert found.paths[0].path.name == ("best-effort" if still_old else "previous-minor")
     for way in found.paths:
         assert await follow_rollback_path(cluster.copy(), found, way) == before, way
 

@@ -171,16 +171,6 @@ def test_partially_replaced_node_is_rolled_back(effect: str) -> None:
     scenario()
 
 
-@virtual
-async def test_binary_rollback_is_rejected_after_finalization() -> None:
-    cluster = SimCluster(policy=FAST_POLICY)
-    target = Target(kubernetes="1.37.0", only=("control-plane",))
-    plan = build_plan(cluster, target)
-    assert (await run_plan(cluster, plan)).outcome == "done"
-    with pytest.raises(Refused, match=r"PAWL-P008 .*serve 1\.37 without emulation"):
-        rollback_plan_for(cluster, plan)
-
-
 @pytest.mark.parametrize("effect", ["set-flags", "start"])
 def test_interrupted_finalization_counts_as_past_the_point_of_no_return(effect: str) -> None:
     """The API server may already have stored objects in the format of the new minor."""
@@ -190,8 +180,10 @@ def test_interrupted_finalization_counts_as_past_the_point_of_no_return(effect: 
         cluster = SimCluster(policy=FAST_POLICY)
         target = Target(kubernetes="1.37.0", only=("control-plane",))
         plan = await crash_upgrade(cluster, target, "control-plane/1.37.0/finalize/cp-1", effect)
-        (found,) = available_rollbacks(plan, read_run_state(cluster.journal, RUN), cluster.state())
-        assert found.restores
+        found = available_rollbacks(plan, read_run_state(cluster.journal, RUN), cluster.state())
+        assert [option.path.name for option in found] == ["previous-minor", "snapshot"]
+        await roll_back(cluster, plan)
+        assert {server.version for server in cluster.state().api_servers} == {"1.36.0"}
 
     scenario()
 

@@ -51,9 +51,9 @@ async def test_another_workstation_resumes_and_rolls_back_with_the_cluster_recor
     hook = At("after", "retire-machine", lambda: pause(first, why="lunch", by="ana"), nth=2)
     assert not (await run(first, upgrade, hook=hook)).done
     assert (await resume(second, by="bo")).done
-    assert cluster.world.plan_records == {upgrade.digest: "ended"}
+    assert cluster.world.records["pawl-plans"] == {upgrade.digest: "ended"}
     assert (await find_rollback(second, "", "")).selected.plan
-    cluster.world.plan_records.clear()
+    cluster.world.records["pawl-plans"].clear()
     with pytest.raises(Refused, match="PAWL-P006"):
         await find_rollback(second, "", "")
 

@@ -148,7 +148,7 @@ async def with_runner(
 def abort_upgrade_run(cluster: Cluster, run: str, by: str) -> None:
     """Mark the upgrade run as aborted in the journal, which stops any process still running it."""
     view = read_run_state(cluster.journal, run)
-    if view.outcome in ENDED:
+    if view.outcome in ENDED or not view.plan:
         return
     why = "The run was rolled back."
     now, epoch = cluster.clock.now(), view.epoch

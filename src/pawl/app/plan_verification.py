@@ -111,8 +111,8 @@ async def _replan_rollback(cluster: Cluster, stored: Plan) -> tuple[Plan, Cluste
     """Recreate a stored rollback plan for comparison: plan a new rollback of the same upgrade run,
     back to the same step."""
     origin = stored.origin
-    if origin is None or origin.run not in cluster.journal.runs():
-        raise Refused(["It is a rollback, but not of a run in the journal."])
+    if origin is None:
+        raise Refused(["It is a rollback, but names no run."])
     found = await find_rollback_options(cluster, origin.run)
     found = replace(found, state=as_planned(found.state, stored.source))
     own = (await prepare_rollback(found, cluster, origin.to_step)).plan

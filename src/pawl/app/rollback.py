@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 
 import msgspec
@@ -16,6 +17,7 @@ from pawl.app.execution import (
     run_with_prober,
 )
 from pawl.app.monitoring import monitored
+from pawl.app.observe import observe_with_retry
 from pawl.app.operator_commands import approve
 from pawl.app.progress import SILENT, Progress, RunResult
 from pawl.app.report import installing_runs
@@ -25,13 +27,14 @@ from pawl.app.rollback_paths import (
     plan_node_rollback,
     prepare_rollback,
 )
-from pawl.app.selection import new_run_id, run_or_latest
+from pawl.app.selection import new_run_id
+from pawl.core.engine import upgrade_records
 from pawl.core.engine.run_journal import read_run_state
-from pawl.core.model.errors import Refused
+from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED
-from pawl.core.planning.rollback.paths import RollbackOption
+from pawl.core.planning.rollback.paths import RollbackOption, previous_version_path
 from pawl.core.ports.lock import check_free
 
 AUTOMATIC_ROLLBACK_ACTOR = "policy.metric_checks.on_fail"
@@ -56,19 +59,20 @@ async def find_rollback(cluster: Cluster, run: str = "", to_step: str = "") -> R
     Args:
         cluster: The cluster to roll back.
         run: The ID of the run. Defaults to the latest run.
-        to_step: The step to roll back to. By default, the run's latest phase is rolled back.
+        to_step: The step to roll back to. By default, a completed upgrade returns to the previous
+            minor version, and any other run reverts its latest phase.
 
     Raises:
         Refused: The run is in progress, the requested path is unavailable (the error lists the
             available ones), or no run was specified and the latest run is itself a rollback.
     """
     journal = cluster.journal
-    run_id = run_or_latest(journal, run)
-    view = read_run_state(journal, run_id)
-    if journal.plan(view.plan).is_rollback and not run:
-        raise Refused([_already_rollback_error(run_id, view.outcome)])
+    run_id = run or await _latest_run(cluster)
     check_free(cluster.lock)
     found = await find_rollback_options(cluster, run_id)
+    run_id = found.view.run
+    if found.view.outcome == "done" and (whole := previous_version_path(found.paths)):
+        to_step = to_step or whole.to_step
     try:
         selected = await prepare_rollback(found, cluster, to_step)
     except Refused as refused:
@@ -86,6 +90,22 @@ async def find_rollback(cluster: Cluster, run: str = "", to_step: str = "") -> R
     return RollbackSelection(
         run=run_id, state=found.state, selected=selected, alternatives=alternatives
     )
+
+
+async def _latest_run(cluster: Cluster) -> str:
+    """Return the journal's latest run, or "" if the cluster was last upgraded from elsewhere."""
+    if not (runs := cluster.journal.runs()):
+        return ""
+    view = read_run_state(cluster.journal, runs[0])
+    with suppress(PawlError):  # The journal is sufficient.
+        state = await observe_with_retry(cluster.observer, cluster.clock)
+        if recorded := await upgrade_records.read(cluster.kube, state):
+            plan, upgrade = recorded
+            if upgrade.run not in runs and plan.source.taken_at > (view.started_at or 0.0):
+                return ""
+    if view.is_rollback:
+        raise Refused([_already_rollback_error(runs[0], view.outcome)])
+    return runs[0]
 
 
 def _earlier_upgrade_hint(cluster: Cluster, latest: str) -> list[str]:

@@ -8,11 +8,13 @@ import msgspec
 
 from pawl.app.etcd_data import served_revision
 from pawl.app.observe import observe_with_retry
-from pawl.core.engine import plan_records
+from pawl.app.restart_checks import with_restart_checks
+from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
+from pawl.core.engine import plan_records, upgrade_records
 from pawl.core.engine.checksums import with_rollback_checksums
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.engine.run_journal import read_run_state
-from pawl.core.model.errors import Refused
+from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.events import BackupRecord
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target
@@ -61,12 +63,15 @@ class RollbackProcedure(msgspec.Struct, frozen=True, kw_only=True):
 async def find_rollback_options(session: ClusterPorts, run: str) -> RollbackOptions:
     """Observe the cluster and return the available rollback paths of a run.
 
+    If `run` is "" or not in the journal, the cluster's record of its last minor upgrade is used.
+
     Raises:
         Refused: Part of the cluster is unavailable, other than components that the run itself
             stopped, or the hosts have no record of the run's plan.
     """
-    view = read_run_state(session.journal, run)
-    plan = session.journal.plan(view.plan)
+    state = await observe_with_retry(session.observer, session.clock)
+    plan, view = await _find_upgrade(session, run, state)
+    run = view.run
     if not await plan_records.read(session, plan):  # a rollback copies values from this plan
         raise Refused(
             [
@@ -75,7 +80,6 @@ async def find_rollback_options(session: ClusterPorts, run: str) -> RollbackOpti
                 "Plan a downgrade to the older version instead, with `pawl plan --to VERSION`."
             ]
         )
-    state = await observe_with_retry(session.observer, session.clock)
     # A rollback can leave out only those unavailable workers that still have their old version.
     original = Target(kubernetes=next(reversed(plan.source.versions.get("kubelet", ())), ""))
     state = exclude(state, original, session.config.policy.limits).apply(state)
@@ -89,6 +93,7 @@ async def find_rollback_options(session: ClusterPorts, run: str) -> RollbackOpti
             "Restore the unavailable components first."
         )
         raise Refused(reasons)
+    state = await upgrade_records.with_compatibility_floor(session.kube, state)
     snapshots: dict[str, BackupRecord] = {}
     for snapshot in session.journal.find(BackupRecord):
         exists = await session.etcd.snapshot_exists(
@@ -113,6 +118,30 @@ async def find_rollback_options(session: ClusterPorts, run: str) -> RollbackOpti
     )
 
 
+async def _find_upgrade(
+    session: ClusterPorts, run: str, state: ClusterState
+) -> tuple[Plan, RunState]:
+    if run in session.journal.runs():
+        view = read_run_state(session.journal, run)
+        return session.journal.plan(view.plan), view
+    recorded = await upgrade_records.read(session.kube, state)
+    if recorded is None or run not in ("", recorded[1].run):
+        raise PawlError(
+            f"no run {run!r}; `pawl runs` lists them"
+            if run
+            else "there is no run yet, and the cluster has no record of an upgrade to its version"
+        )
+    return recorded
+
+
+async def _forecast_drains(session: ClusterPorts, plan: Plan, state: ClusterState) -> DrainForecast:
+    """Predict a rollback's drains, because the workloads may have changed since the upgrade."""
+    nodes = tuple(s.action.node for s in plan.steps if s.action.node)
+    facts = await with_restart_checks(session.kube, await session.workloads.read(), nodes)
+    target, timeout = Target(kubernetes=plan.target.kubernetes), session.config.policy.timeouts
+    return forecast_drains(facts, state, target, pace=plan.pace, eviction_timeout=timeout.eviction)
+
+
 async def prepare_rollback(
     options: RollbackOptions, session: ClusterPorts, to_step: str = ""
 ) -> RollbackProcedure:
@@ -130,6 +159,9 @@ async def prepare_rollback(
     if selected is None or not selected.restores:
         target_step = selected.to_step if selected else to_step
         plan = plan_rollback(options.plan, options.view, state, config, target_step)
+        if plan.origin and plan.origin.from_minor:
+            moves = await _forecast_drains(session, plan, state)
+            plan = plan_rollback(options.plan, options.view, state, config, target_step, moves)
         plan = await with_rollback_checksums(plan, state, session.artifacts, session.runtime)
         return RollbackProcedure(
             option=selected or RollbackOption(path=plan.steps[0].rollback, to_step=to_step),

@@ -207,6 +207,10 @@ class SimKubeadm(SimPort):
             world.changed("kubeadm-upgrade", target)
         world.trigger("after", "kubeadm-upgrade", target)
 
+    async def restore_cri_socket(self, host: str, node: str, epoch: int) -> None:
+        world, _ = await self._hosts.guarded(host, epoch)
+        world.configured.add(f"{host} cri-socket")
+
     async def list_images(self, host: str, version: str, config: str) -> list[str]:
         await self._hosts.reach(host)
         tags = {"kube-proxy": f"v{version}", "coredns": f"v{coredns_of(version)}", "pause": "3.10"}

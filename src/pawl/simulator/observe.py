@@ -210,7 +210,7 @@ def _api_server(world: World, name: str) -> ApiServer:
         url=url,
         version=unit.version,
         emulation_version=emulated,
-        min_compatibility_version=emulated,
+        min_compatibility_version=str(Minor.parse(emulated) + -1),
         ready=world.api_ready(name),
         inflight=1 if quiet else 4,
     )

@@ -39,6 +39,7 @@ class _World(msgspec.Struct):
     writes: int
     never_ready: set[tuple[str, str]]
     add_ons: dict[str, SimAddOn]
+    records: dict[str, dict[str, str]]
     kubeadm_config: str
     kubeadm_flags: tuple[str, ...]
     configured: set[str]

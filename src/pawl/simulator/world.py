@@ -26,7 +26,6 @@ from pawl.core.model.facts.cluster import FileChecksums, Host
 from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.version import Minor
-from pawl.core.ports.hosts import PlanStatus
 from pawl.core.ports.lease import LeaseRecord
 from pawl.core.preflight import skew
 from pawl.simulator import watchdog
@@ -147,7 +146,7 @@ class World:
     api_services: dict[str, str] = field(default_factory=dict)
     """The reason why each aggregated API is unavailable, or "", by APIService name."""
     network: NetworkState = field(default_factory=NetworkState)
-    plan_records: dict[str, PlanStatus] = field(default_factory=dict)
+    records: dict[str, dict[str, str]] = field(default_factory=dict)
     kubeadm_etcd: str = "{}"
     """The `etcd` section of kubeadm-config, as YAML."""
     kubeadm_config: str = "1.36.0"

@@ -209,7 +209,7 @@ async def test_tls_server_name_applies_only_to_direct_requests(tmp_path: Path) -
 async def test_plan_records_are_stored_in_the_cluster(api: Api) -> None:
     async with aclosing(KubeClient(api.kubeconfig, "", 30.0)) as client:
         kube = ApiKube(client)
-        assert await kube.plan_status("a") is None
+        assert await kube.read_record("pawl-plans") == {}
         for digest, status in (("a", "running"), ("b", "running"), ("a", "ended")):
-            await kube.record_plan(digest, status)
-        assert [await kube.plan_status(digest) for digest in "abc"] == ["ended", "running", None]
+            await kube.write_record("pawl-plans", {digest: status})
+        assert await kube.read_record("pawl-plans") == {"a": "ended", "b": "running"}

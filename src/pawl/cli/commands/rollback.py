@@ -39,10 +39,11 @@ async def rollback(
 ) -> int:
     """Show the nearest available rollback path. With --yes, run it.
 
-    By default, only the latest phase of the run (for example, the nodes) is rolled back. pawl also
-    lists the commands that roll back more of the run. Without --yes, the rollback is saved as a
-    plan that you can approve and run like any other plan. Pass -o json to print that plan. If the
-    run is in progress, run `pawl runs pause` first.
+    A completed upgrade returns to the previous minor version and keeps its data. For an unfinished
+    run, only the latest phase (for example, the nodes) is rolled back. pawl also lists the commands
+    that roll back more or less. Without --yes, the rollback is saved as a plan that you can approve
+    and run like any other plan. Pass -o json to print that plan. If the run is in progress, run
+    `pawl runs pause` first.
 
     If the rollback requires an etcd snapshot, pawl restores it as `pawl etcd restore` does. All
     writes since the snapshot are lost, so this also requires --allow-data-loss.
@@ -57,9 +58,9 @@ async def rollback(
     Parameters
     ----------
     run
-        The ID of the run. Defaults to the latest run.
+        The ID of the run. Defaults to the latest run, even if it ran on another workstation.
     to_step
-        Keep this step and all earlier ones. Defaults to the last step before the latest phase.
+        Keep this step and all earlier ones.
     yes
         Approve the rollback as the current user and run it now.
     allow_data_loss

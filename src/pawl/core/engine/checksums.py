@@ -104,8 +104,8 @@ async def with_rollback_checksums(
     Checksums that were approved with the original plan are kept. Raises the same errors as
     `collect_checksums`.
     """
-    installed = (install for step in plan.steps for install in step.action.installs(state))
-    needed = (*installed, *_running_releases(state, _pods_stopped_with_kubelets(plan, state)))
+    installed = {install for step in plan.steps for install in step.action.installs(state)}
+    needed = (*installed, *_current_releases(plan, state, installed))
     installs = {install for install in needed if not approved_checksums(plan.binaries, install)}
     hosts = {h.name: h for h in state.hosts}
     on_host = [

@@ -10,10 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
+from typing import get_args
 
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.engine.concurrent import gather
-from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import PawlError, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, digest_of
@@ -21,6 +21,7 @@ from pawl.core.ports.hosts import PlanStatus
 
 TRUSTED_ROLES = frozenset({"etcd", "control-plane"})
 API_ATTEMPTS = 3
+CONFIG_MAP = "pawl-plans"
 
 
 def trusted_hosts(state: ClusterState) -> list[str]:
@@ -37,15 +38,20 @@ async def write(
 
     A plan without steps is not recorded; `pawl runs abort` uses one in place of an unverified plan.
     """
-    digest = digest_of(plan)
+    if plan.steps:
+        await _write(ports, names, digest_of(plan), status, epoch)
 
+
+async def _write(
+    ports: ClusterPorts, names: Iterable[str], digest: str, status: PlanStatus, epoch: int
+) -> None:
     async def record(name: str) -> None:
         with suppress(PawlError):
             await ports.hosts.record_plan(name, digest, status, epoch)
 
-    if plan.steps and _configured_hosts(ports):
+    if _configured_hosts(ports):
         await gather(record, names)
-    elif plan.steps:
+    else:
         await _write_to_api(ports, digest, status)
 
 
@@ -58,7 +64,7 @@ async def _write_to_api(ports: ClusterPorts, digest: str, status: PlanStatus) ->
     rolled back. A run that has ended keeps its result even if the write fails."""
     for attempts_left in reversed(range(API_ATTEMPTS)):
         try:
-            return await ports.kube.record_plan(digest, status)
+            return await ports.kube.write_record(CONFIG_MAP, {digest: status})
         except PawlError as error:
             if not attempts_left and status == "running":
                 raise Unreachable(f"Cannot record the plan in the cluster: {error}") from error
@@ -71,10 +77,8 @@ async def end_origin(ports: ClusterPorts, names: Iterable[str], plan: Plan, epoc
 
     Otherwise that plan would count as in progress forever, and could run again unverified.
     """
-    if plan.origin is not None:
-        with suppress(PawlError, KeyError):  # a damaged journal must not prevent a rollback
-            reverted = ports.journal.plan(read_run_state(ports.journal, plan.origin.run).plan)
-            await write(ports, names, reverted, "ended", epoch)
+    if plan.origin and plan.origin.plan:
+        await _write(ports, names, plan.origin.plan, "ended", epoch)
 
 
 async def read(ports: ClusterPorts, plan: Plan) -> set[PlanStatus]:
@@ -85,7 +89,8 @@ async def read(ports: ClusterPorts, plan: Plan) -> set[PlanStatus]:
     """
     names, digest = _configured_hosts(ports), digest_of(plan)
     if not names:
-        return {found} if (found := await ports.kube.plan_status(digest)) else set()
+        found = (await ports.kube.read_record(CONFIG_MAP)).get(digest)
+        return {status for status in get_args(PlanStatus) if status == found}
     errors: list[PawlError] = []
 
     async def status(name: str) -> PlanStatus | None:

@@ -24,7 +24,7 @@ import anyio
 
 from pawl.core.decision.completion import Completion
 from pawl.core.decision.decide import Done, Halt, Start, Wait, decide
-from pawl.core.engine import plan_records, preparation
+from pawl.core.engine import plan_records, preparation, upgrade_records
 from pawl.core.engine.active_steps import ActiveSteps
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.engine.concurrent import first_exception
@@ -178,6 +178,10 @@ class Runner:
                 **self._journal.stamp(),
             )
         )
+        if any(a.ready for a in state.api_servers) and not initial_view.aborted:
+            warning = await upgrade_records.write(self._ports.kube, self._plan, self._journal.run)
+            if warning:
+                self._report_wait(warning)
         try:
             ended = await self._with_steps(partial(self._loop, state))
         except JournalLost as lost:

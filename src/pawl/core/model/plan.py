@@ -50,8 +50,8 @@ class RollbackPath(msgspec.Struct, frozen=True, kw_only=True):
     """Describes how `pawl rollback` would revert the upgrade after a given step has completed.
 
     `name` is "old-binary", "old-nodes", "old-add-on", "downgrade", "downgrade-cancel", "upgrade",
-    "best-effort", "snapshot" or "none". `description` describes it in a sentence. Both come from
-    `pawl.core.planning.rollback`.
+    "best-effort", "previous-minor", "snapshot" or "none". `description` describes it in a sentence.
+    Both come from `pawl.core.planning.rollback`.
     """
 
     name: str
@@ -211,6 +211,10 @@ class Origin(msgspec.Struct, frozen=True, kw_only=True):
 
     run: str
     to_step: str
+    plan: str = ""
+    """The digest of the run's plan."""
+    from_minor: OptionalVersion = ""
+    """The minor version that the API servers stop serving, if the upgrade was finalized."""
 
 
 class SkippedCheck(msgspec.Struct, frozen=True, kw_only=True, order=True):

@@ -64,6 +64,12 @@ certificate from system:masters to kubeadm:cluster-admins, a group that needs a 
 KUBEADM_UPGRADE_PHASES_SINCE = Minor(1, 32)
 """The first kubeadm minor version in which `upgrade apply` has phases, and `upgrade node` has an
 addon phase (kubernetes/kubernetes#126032)."""
+KUBEADM_V1BETA4_SINCE = Minor(1, 31)
+"""The first kubeadm version that reads and stores its configuration as v1beta4
+(https://kubernetes.io/blog/2024/08/23/kubernetes-1-31-kubeadm-v1beta4/)."""
+KUBEADM_INSTANCE_CONFIG_SINCE = Minor(1, 34)
+"""The first kubeadm version that moves the CRI socket from kubeadm-flags.env and a Node annotation
+to instance-config.yaml (KEP-4656). Older versions fail without the annotation."""
 KUBEADM_PATCH_TARGETS = {
     "kubeletconfiguration": Minor(1, 25),
     "corednsdeployment": Minor(1, 31),

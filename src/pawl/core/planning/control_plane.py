@@ -45,7 +45,7 @@ from pawl.core.planning.control_plane_nodes import (
     finalize_with_kubelet,
 )
 from pawl.core.planning.control_plane_rollback import roll_back_control_plane
-from pawl.core.planning.draft import FINALIZE_APPROVAL, STAGE_DESCRIPTION, Draft
+from pawl.core.planning.draft import FINALIZE_APPROVAL, ROLLBACK_CAVEAT, STAGE_DESCRIPTION, Draft
 from pawl.core.planning.kubeadm import plan_config_update
 from pawl.core.planning.nodes import stage_nodes_early
 from pawl.core.preflight import canary, interrupted, renewal, skew
@@ -199,9 +199,7 @@ def _plan_canary(draft: Draft, target: Version) -> None:
         PointOfNoReturn(
             approval=FINALIZE_APPROVAL,
             consequence=(
-                f"After this step, the API servers can be rolled back from {new} only by "
-                "restoring an etcd snapshot. Until then, a best-effort rollback of the canary on "
-                f"{host} to the old binary is possible."
+                f"After this step, all API servers serve and store {new} APIs. {ROLLBACK_CAVEAT}"
             ),
             condition=guards,
         ),
@@ -308,7 +306,7 @@ def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: s
             PointOfNoReturn(
                 approval=FINALIZE_APPROVAL,
                 consequence=f"After this step, the API servers serve and store "
-                f"{target.minor_line} APIs, and a rollback to the {old} binary is no longer safe.",
+                f"{target.minor_line} APIs. {ROLLBACK_CAVEAT}",
                 condition=guards,
             ),
         )

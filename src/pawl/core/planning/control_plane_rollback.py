@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pawl.core.model.actions import (
+    EmulateApiServer,
+    Soak,
     UpgradeApiServer,
     UpgradeController,
 )
@@ -13,7 +15,10 @@ from pawl.core.model.facts.cluster import ClusterState, Controller
 from pawl.core.model.facts.effective_version import effective_api_server_minor
 from pawl.core.model.version import Version
 from pawl.core.planning.api_server_stops import API_SERVER, disruption, in_upgrade_order
+from pawl.core.planning.backups import back_up
 from pawl.core.planning.draft import Draft
+from pawl.core.planning.kubeadm import plan_config_revert
+from pawl.core.preflight import skew
 from pawl.core.preflight.versions import version_of
 
 Versions = Mapping[tuple[str, str], Version]
@@ -42,7 +47,7 @@ def roll_back_control_plane(draft: Draft, to: Versions, *, best_effort: bool = F
         draft.refuse(
             f"API server {', '.join(too_new)} already serves the APIs of a minor version newer "
             f"than {min(to.values()).minor_line}, so the old binary might not be able to read all "
-            "stored data. Run `pawl rollback` to list the rollback paths of the upgrade run.",
+            "stored data. Run `pawl rollback`, which checks that first.",
             "P005",
         )
         return
@@ -51,6 +56,43 @@ def roll_back_control_plane(draft: Draft, to: Versions, *, best_effort: bool = F
     parts = (_roll_back_controllers, _roll_back_api_servers)
     for roll_back in reversed(parts) if best_effort else parts:
         roll_back(draft, state, to)
+
+
+def revert_finalization(draft: Draft, to: Versions, release: Version) -> None:
+    """Add the steps that return a finalized control plane to the minor version of `release`.
+
+    This mirrors the upgrade. The API servers emulate the old version and soak before they return
+    to the old binary. Without emulation, one canary soaks with the old binary instead.
+    """
+    base, old = f"control-plane/{release}", release.minor_line
+    back_up(draft, f"{base}/backup", "Takes a snapshot before the old version changes any object.")
+    plan_config_revert(draft, release)
+    _roll_back_controllers(draft, draft.state, to)
+    newer = {
+        a.host: version
+        for a in in_upgrade_order(draft.state)
+        if (version := version_of(API_SERVER, a, draft.state)) and version.minor_line > old
+    }
+    if draft.target.two_step and all(skew.can_emulate(v, old) for v in newer.values()):
+        situation = f"the new binaries emulate {old}"
+        for host, version in newer.items():
+            draft.add(
+                f"{base}/emulate/{host}",
+                EmulateApiServer(host=host, target=str(version), emulate=str(old)),
+                why=f"Restarts the API server with the APIs and defaults of {old}.",
+                disruption=disruption(host, draft.state, draft.config),
+            )
+    else:
+        host = in_upgrade_order(draft.state)[0].host
+        situation = f"the canary API server on {host} runs {old}"
+        canary = API_SERVER, host
+        _roll_back_api_servers(draft, draft.state, {canary: to.get(canary, release)})
+    draft.add(
+        f"{base}/soak",
+        Soak(scope="control-plane", seconds=draft.config.policy.soak.control_plane),
+        why=f"Monitors the cluster while {situation}.",
+    )
+    _roll_back_api_servers(draft, draft.state, to)
 
 
 def _roll_back_controllers(draft: Draft, state: ClusterState, to: Versions) -> None:
@@ -69,14 +111,11 @@ def _roll_back_api_servers(draft: Draft, state: ClusterState, to: Versions) -> N
         action = UpgradeApiServer(host=server.host, source=str(current or ""), target=str(target))
         if current == target and action.is_complete(draft.state):
             continue
-        serves = effective_api_server_minor(server, state)
         draft.stage("control-plane", server.host, API_SERVER, target)
         draft.add(
             f"control-plane/{target}/upgrade/{server.host}",
             action,
-            why="Restarts the canary API server with the old binary (best effort)."
-            if serves and serves > target.minor_line
-            else "Restarts the API server with the old binary, which can read all stored data.",
+            why="Restarts the API server with the old binary.",
             disruption=disruption(server.host, draft.state, draft.config),
         )
 

@@ -38,6 +38,10 @@ STAGE_DESCRIPTION = (
 """The text that a plan shows for a step that uploads new binaries to a host in advance."""
 DRAIN_IMPACT = "the node's pods are evicted, respecting their PodDisruptionBudgets"
 FINALIZE_APPROVAL = "control-plane-finalize"
+ROLLBACK_CAVEAT = (
+    "A rollback then requires a readiness check, and hides the objects and fields that only the "
+    "new version supports."
+)
 MAX_SHARED_DEPENDENCIES = 16
 """If a group of parallel steps depends on more steps than this, only its first step lists them, and
 the others depend on that step. This keeps the size of a plan linear in the number of nodes."""
@@ -87,6 +91,8 @@ class Draft:
     """The hosts whose one-time maintenance, such as a reboot, is already part of a step."""
     published: dict[tuple[str, Version], PublishTemplate] = field(default_factory=dict)
     """The template updates of the plan, by group and version."""
+    staged: set[StageBinaries] = field(default_factory=set)
+    """The binaries that a rollback stages before its first change."""
     is_rollback: bool = False
     problems: list[Finding] = field(default_factory=list)
     _parallel_group: list[str] | None = None
@@ -237,7 +243,8 @@ class Draft:
         """Add a step that stages a component's binaries on a host."""
         part = "" if component == phase else f"{component}/"
         action = StageBinaries(host=host, component=component, version=str(version))
-        self.add(f"{phase}/{version}/stage/{part}{host}", action, why=why)
+        if action not in self.staged:
+            self.add(f"{phase}/{version}/stage/{part}{host}", action, why=why)
 
     @contextmanager
     def parallel(self, earlier: tuple[str, ...] | None = None) -> Iterator[None]:

@@ -5,11 +5,18 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from pawl.core.model.actions import StageImages, UpdateKubeadmConfig, UpgradeAddOns, UpgradeNode
+from pawl.core.model.actions import (
+    RevertKubeadmConfig,
+    StageImages,
+    UpdateKubeadmConfig,
+    UpgradeAddOns,
+    UpgradeNode,
+)
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Phase
+from pawl.core.model.version import Version
 from pawl.core.planning.api_server_stops import API_SERVER
 from pawl.core.planning.draft import Draft
 from pawl.core.preflight import graceful_stop, interrupted
@@ -74,4 +81,14 @@ def plan_config_update(draft: Draft, phase: Phase) -> None:
             why=f"Adds {', '.join(missing)} to apiServer.extraArgs in the kubeadm-config "
             "ConfigMap, so that kubeadm keeps them. A rollback keeps them there and in the "
             "manifests.",
+        )
+
+
+def plan_config_revert(draft: Draft, release: Version) -> None:
+    """Add the step that returns kubeadm-config to an older release, if kubeadm is in use."""
+    if draft.config.layout.supports.kubeadm_phases:
+        draft.add(
+            f"control-plane/{release}/kubeadm-config",
+            RevertKubeadmConfig(version=str(release)),
+            why=f"Reverts the kubeadm-config ConfigMap, so that kubeadm {release} can join nodes.",
         )

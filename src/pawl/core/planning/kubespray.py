@@ -85,6 +85,15 @@ def with_inventory(
     return replace(plan, findings=(warning, *plan.findings), kubespray_inventory=tuple(lines))
 
 
+def version_prefix(upgrade: Plan) -> str | None:
+    """Return the version prefix that an upgrade used, or None if it is unknown. A rollback uses
+    the same Kubespray release."""
+    if upgrade.kubespray_inventory:
+        return "v" if "kube_version: v" in "".join(upgrade.kubespray_inventory) else ""
+    minor = minor_of(upgrade.target.kubernetes)
+    return "" if minor and minor >= _UNPREFIXED_SINCE else None
+
+
 def _yaml(value: str) -> str:
     """Quote a value unless YAML reads it as a string. Without quotes, 3.10 would become 3.1."""
     is_string = re.fullmatch(r"v?\d+\.\d+\.\d+|\d+s|sha256:\w+", value)

@@ -16,6 +16,7 @@ from pawl.core.scheduling import predict
 
 ROLLBACK_METHODS = {
     "old-binary": "previous binaries",
+    "previous-minor": "downgrade",
     "old-nodes": "previous nodes",
     "old-add-on": "previous images",
     "downgrade": "online downgrade",
@@ -93,7 +94,9 @@ def _undo(steps: list[Step]) -> str:
     methods: dict[str, None] = {}
     for step in steps:
         if isinstance(step.action, PointOfNoReturn) and methods:
-            return f"{' or '.join(methods)}, until {step.approval or step.action.approval}"
+            until = f"{' or '.join(methods)}, until {step.approval or step.action.approval}"
+            is_reversible = steps[-1].rollback.name == "previous-minor"
+            return f"{until}; then downgrade" if is_reversible else until
         if _has_impact(step) and not isinstance(step.action, PointOfNoReturn):
             methods[ROLLBACK_METHODS.get(step.rollback.name, step.rollback.name)] = None
     return ", then ".join(methods) or "-"

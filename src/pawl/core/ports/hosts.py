@@ -176,6 +176,11 @@ class Kubeadm(Protocol):
         """
         ...
 
+    async def restore_cri_socket(self, host: str, node: str, epoch: int) -> None:
+        """Copy the CRI socket from the host's instance-config.yaml, if it exists, to the kubelet
+        flag and the Node annotation that an older kubeadm uses. Nothing restarts."""
+        ...
+
     async def list_images(self, host: str, version: str, config: str) -> list[str]:
         """Return the container images that kubeadm requires for `version`, by running the kubeadm
         binary of that version that was uploaded to the host.

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Protocol
 import msgspec
 
 from pawl.core.model.facts.cluster import Taint
-from pawl.core.ports.hosts import PlanStatus
 
 if TYPE_CHECKING:
     from pawl.core.ports.watch import WatchEvent
@@ -134,12 +133,12 @@ class Kube(Protocol):
 
     async def pods_on(self, node: str) -> tuple[Pod, ...]: ...
 
-    async def record_plan(self, digest: str, status: PlanStatus) -> None:
-        """Record in the cluster that pawl has started or ended the plan with this digest."""
+    async def write_record(self, name: str, data: dict[str, str]) -> None:
+        """Add entries to one of pawl's ConfigMaps in kube-system, and create it if necessary."""
         ...
 
-    async def plan_status(self, digest: str) -> PlanStatus | None:
-        """Return the status that `record_plan` last stored for a plan, or None."""
+    async def read_record(self, name: str) -> dict[str, str]:
+        """Return the entries that `write_record` has stored under this name."""
         ...
 
     async def kubeadm_config(self) -> str:
@@ -150,9 +149,9 @@ class Kube(Protocol):
         """Add flags to `apiServer.extraArgs` in kubeadm-config, unless they are already set."""
         ...
 
-    async def set_kubeadm_version(self, version: str) -> None:
+    async def set_kubeadm_version(self, version: str, *, lower: bool = False) -> None:
         """Raise `kubernetesVersion` in the kubeadm-config ConfigMap, and replace the frozen image
-        registry (k8s.gcr.io) with the current one."""
+        registry (k8s.gcr.io) with the current one. With `lower`, revert the ConfigMap instead."""
         ...
 
     async def cordon(self, node: str, owner: str) -> bool:

@@ -19,7 +19,7 @@ from functools import partial
 from pawl.core.drain.execution.node_markers import pause_if_repeated
 from pawl.core.engine import gate
 from pawl.core.engine.context import Condition, Context, Interrupted, WaitTimeout
-from pawl.core.model.actions import FinalizeApiServer, UpgradeApiServer
+from pawl.core.model.actions import EmulateApiServer, FinalizeApiServer, UpgradeApiServer
 from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts import flags
@@ -54,6 +54,12 @@ async def finalize_api_server(action: FinalizeApiServer, ctx: Context) -> str:
     host = await wait_for_host(ctx, action.host)
     await _restart(ctx, action, previous_emulation_of(ctx, host))
     return f"API server {action.host} serves {action.target} without emulation."
+
+
+@performs(EmulateApiServer)
+async def emulate_api_server(action: EmulateApiServer, ctx: Context) -> str:
+    await _restart(ctx, action, "")
+    return f"API server {action.host} emulates {action.emulate} again."
 
 
 async def _restart(ctx: Context, action: ApiServerAction, previous_emulation: str) -> None:

@@ -9,7 +9,12 @@ import anyio
 
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Context
-from pawl.core.model.actions import StageBinaries, StageImages, UpdateKubeadmConfig
+from pawl.core.model.actions import (
+    RevertKubeadmConfig,
+    StageBinaries,
+    StageImages,
+    UpdateKubeadmConfig,
+)
 from pawl.core.model.binaries import HostComponent
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.images import short_name
@@ -83,3 +88,10 @@ async def update_kubeadm_config(action: UpdateKubeadmConfig, ctx: Context) -> st
     async with ctx.effect("update-kubeadm-config", " ".join(flags), on_host=False):
         await ctx.ports.kube.add_kubeadm_flags(flags)
     return f"kubeadm-config now contains {', '.join(flags)}."
+
+
+@performs(RevertKubeadmConfig)
+async def revert_kubeadm_config(action: RevertKubeadmConfig, ctx: Context) -> str:
+    async with ctx.effect("update-kubeadm-config", action.version, on_host=False):
+        await ctx.ports.kube.set_kubeadm_version(action.version, lower=True)
+    return f"kubeadm-config specifies Kubernetes {action.version}."

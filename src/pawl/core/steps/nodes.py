@@ -32,6 +32,8 @@ from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.plural import counted
+from pawl.core.model.version import Minor
+from pawl.core.model.version_table import KUBEADM_INSTANCE_CONFIG_SINCE
 from pawl.core.preflight.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
 from pawl.core.steps import component, hooks, host_restart, startup, static_pods
 from pawl.core.steps.applications import wait_for_applications
@@ -193,6 +195,10 @@ async def run_kubeadm(ctx: Context, host: str, action: UpgradeNode) -> None:
     kubeadm for every minor version. So kubeadm-config is updated first.
     """
     kubeadm = ctx.ports.kubeadm
+    source = Minor.parse(action.source or action.target)
+    if kubeadm and Minor.parse(action.target) < KUBEADM_INSTANCE_CONFIG_SINCE <= source:
+        async with ctx.effect("restore-cri-socket", host) as epoch:
+            await kubeadm.restore_cri_socket(host, action.node, epoch)
     if kubeadm is None or not action.kubeadm:
         return
     release = component.approved_release(ctx, host, "kubelet", action.target)

@@ -11,7 +11,6 @@ from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Taint
 from pawl.core.model.facts.flags import with_defaults
 from pawl.core.model.version import Version
-from pawl.core.ports.hosts import PlanStatus
 from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
 from pawl.core.ports.watch import (
     Deleted,
@@ -68,11 +67,11 @@ class SimKube(SimPort):
     async def replica_status(self, workload: str) -> ReplicaStatus:
         return (await self._call_api()).pods.replica_status(workload)
 
-    async def record_plan(self, digest: str, status: PlanStatus) -> None:
-        (await self._call_api()).plan_records[digest] = status
+    async def write_record(self, name: str, data: dict[str, str]) -> None:
+        (await self._call_api()).records.setdefault(name, {}).update(data)
 
-    async def plan_status(self, digest: str) -> PlanStatus | None:
-        return (await self._call_api()).plan_records.get(digest)
+    async def read_record(self, name: str) -> dict[str, str]:
+        return (await self._call_api()).records.get(name, {})
 
     async def kubeadm_config(self) -> str:
         world = await self._call_api()
@@ -87,9 +86,11 @@ class SimKube(SimPort):
         world = await self._call_api()
         world.kubeadm_flags = with_defaults(world.kubeadm_flags, flags)
 
-    async def set_kubeadm_version(self, version: str) -> None:
+    async def set_kubeadm_version(self, version: str, *, lower: bool = False) -> None:
         world = await self._call_api()
-        world.kubeadm_config = max(world.kubeadm_config, version, key=Version.parse)
+        world.kubeadm_config = (min if lower else max)(
+            world.kubeadm_config, version, key=Version.parse
+        )
 
     async def cordon(self, node: str, owner: str) -> bool:
         world = await self._call_api()

@@ -17,7 +17,7 @@ PORTS = {
     "kube": (
         kube.Kube,
         "evict restart delete_node",
-        "watch pods_on record_plan plan_status kubeadm_config add_kubeadm_flags cordon uncordon "
+        "watch pods_on write_record read_record kubeadm_config add_kubeadm_flags cordon uncordon "
         "set_kubeadm_version set_scale_down taint untaint restart_denial lease_holders "
         "replica_status cpu_utilization volumes_attached",
     ),

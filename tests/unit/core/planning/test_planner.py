@@ -268,8 +268,8 @@ def test_without_emulation_a_canary_soaks_before_the_point_of_no_return(
         ("soak", "best-effort"),
         ("backup-before-control-plane-finalize", "best-effort"),
         ("point-of-no-return", "best-effort"),
-        ("upgrade/cp-2", "snapshot"),
-        ("upgrade/cp-3", "snapshot"),
+        ("upgrade/cp-2", "previous-minor"),
+        ("upgrade/cp-3", "previous-minor"),
     ]
     assert not [s for s in steps if "/finalize/" in s.id]
 

@@ -13,10 +13,23 @@ from pawl.core.adapters.yaml_file import check_nesting_depth
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.images import FROZEN_REGISTRY, REGISTRY
 from pawl.core.model.version import Minor, Version, parse_reported_version
-from pawl.core.model.version_table import KUBEADM_CONFIG_APIS_REMOVED, KUBEADM_NEW_REGISTRY_SINCE
+from pawl.core.model.version_table import (
+    KUBEADM_CONFIG_APIS_REMOVED,
+    KUBEADM_NEW_REGISTRY_SINCE,
+    KUBEADM_V1BETA4_SINCE,
+)
 
 _TAG = "tag:yaml.org,2002:"
 _IMAGE_FIELDS = ("apiVersion", "kind", "kubernetesVersion", "imageRepository", "dns")
+_V1BETA4_FIELDS = (
+    "caCertificateValidityPeriod",
+    "certificateValidityPeriod",
+    "disabled",
+    "encryptionAlgorithm",
+    "extraEnvs",
+    "proxy",
+)
+"""The fields that v1beta3 lacks (https://kubernetes.io/docs/reference/config-api/)."""
 
 
 def with_api_server_flags(text: str, flags: Iterable[str]) -> str:
@@ -57,6 +70,32 @@ def for_version(text: str, version: str) -> str:
                 value.value = REGISTRY
     after = _serialize(root)
     return text if after == before else after
+
+
+def for_rollback(text: str, version: str) -> str:
+    """Return the ClusterConfiguration for an older Kubernetes version and its kubeadm."""
+    root = _parse(text)
+    _child(root, "kubernetesVersion", _string("")).value = f"v{version}"
+    api_version = _child(root, "apiVersion", _string(""))
+    if api_version.value.endswith("/v1beta4") and Minor.parse(version) < KUBEADM_V1BETA4_SINCE:
+        api_version.value = api_version.value.replace("/v1beta4", "/v1beta3")
+        _convert_to_v1beta3(root)
+    return _serialize(root)
+
+
+def _convert_to_v1beta3(section: yaml.Node, depth: int = 2) -> None:
+    """Remove the fields of v1beta4 in place, and convert each `extraArgs` list to a map. Like
+    kubeadm's own conversion, keep only the last value of a repeated flag."""
+    section.value = [pair for pair in section.value if pair[0].value not in _V1BETA4_FIELDS]
+    for index, (key, value) in enumerate(section.value):
+        if key.value == "extraArgs" and isinstance(value, yaml.SequenceNode):
+            arguments = {
+                _child(item, "name", _string("")).value: _child(item, "value", _string("")).value
+                for item in value.value
+            }
+            section.value[index] = key, _mapping(**arguments)
+        elif depth and isinstance(value, yaml.MappingNode):
+            _convert_to_v1beta3(value, depth - 1)
 
 
 def with_init_configuration(text: str, **fields: object) -> str:

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, get_args
+from typing import Any
 
 from pawl.core.adapters.kube.client import KubeClient, KubeDenied, KubeRefused
-from pawl.core.adapters.kube.kubeadm_config import for_version, with_api_server_flags
+from pawl.core.adapters.kube.kubeadm_config import for_rollback, for_version, with_api_server_flags
 from pawl.core.adapters.kube.objects import Attachment, IgnoredResponse, LeaseObject, PodMetrics
 from pawl.core.adapters.kube.paths import namespaced_path, object_path, segment
 from pawl.core.adapters.kube.pods import CORDONED_BY, pod_of
@@ -21,11 +21,8 @@ from pawl.core.model.kube.api_objects import ConfigMapPart, ControllerPart, Node
 from pawl.core.model.kube.api_pods import MovingPod
 from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.kube.quantity import MILLI, parse
-from pawl.core.ports.hosts import PlanStatus
 from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
 
-PLAN_RECORDS = "pawl-plans"
-_PLANS = object_path("kube-system", "ConfigMap", PLAN_RECORDS)
 _CONFIG = object_path("kube-system", "ConfigMap", "kubeadm-config")
 CLUSTER_CONFIGURATION_KEY = "ClusterConfiguration"
 """The key in the kubeadm-config ConfigMap that holds the ClusterConfiguration as YAML."""
@@ -187,23 +184,24 @@ class ApiKube:
     async def replica_status(self, workload: str) -> ReplicaStatus:
         return await replica_status(self._client, workload)
 
-    async def record_plan(self, digest: str, status: PlanStatus) -> None:
-        body = {"metadata": {"name": PLAN_RECORDS}, "data": {digest: status}}
-        if not await self._client.done("PATCH", _PLANS, body, 404, patch=True):
-            await self._client.done("POST", _PLANS.rpartition("/")[0], body)
+    async def write_record(self, name: str, data: dict[str, str]) -> None:
+        path = object_path("kube-system", "ConfigMap", name)
+        body = {"metadata": {"name": name}, "data": data}
+        if not await self._client.done("PATCH", path, body, 404, patch=True):
+            await self._client.done("POST", path.rpartition("/")[0], body)
 
-    async def plan_status(self, digest: str) -> PlanStatus | None:
-        found = await self._client.find(_PLANS, ConfigMapPart) or ConfigMapPart()
-        return next((s for s in get_args(PlanStatus) if s == (found.data or {}).get(digest)), None)
+    async def read_record(self, name: str) -> dict[str, str]:
+        path = object_path("kube-system", "ConfigMap", name)
+        return (await self._client.find(path, ConfigMapPart) or ConfigMapPart()).data or {}
 
     async def kubeadm_config(self) -> str:
         current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
         return (current.data or {}).get(CLUSTER_CONFIGURATION_KEY, "")
 
-    async def set_kubeadm_version(self, version: str) -> None:
+    async def set_kubeadm_version(self, version: str, *, lower: bool = False) -> None:
         current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
         text = (current.data or {}).get(CLUSTER_CONFIGURATION_KEY, "")
-        if text and (changed := for_version(text, version)) != text:
+        if text and (changed := (for_rollback if lower else for_version)(text, version)) != text:
             await self._write_kubeadm_config(current, changed)
 
     async def add_kubeadm_flags(self, flags: Sequence[str]) -> None:

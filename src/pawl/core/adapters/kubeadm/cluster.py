@@ -27,6 +27,7 @@ MIN_READY_SECONDS = 10
 probe. Without this delay, the next pod would be replaced before a load balancer that checks port
 10256 has found the previous node healthy again."""
 _POD_FIELDS = ("affinity", "nodeSelector", "tolerations", "topologySpreadConstraints")
+_CRI_SOCKET = "kubeadm.alpha.kubernetes.io/cri-socket"
 _RESOURCES = "containers/0/resources"
 _KUBECONFIG = "kubeconfig.conf"
 _PATHS = {name: object_path(*workload.split("/")) for workload, name in KUBEADM_ADD_ONS.items()}
@@ -125,7 +126,7 @@ async def config_file(
             "settings. Restore it, then run `pawl run`."
         )
     annotations = (await client.get(node_path(node), Json))["metadata"].get("annotations", {})
-    socket = annotations.get("kubeadm.alpha.kubernetes.io/cri-socket", "")
+    socket = annotations.get(_CRI_SOCKET, "")
     fields: Json = {
         "localAPIEndpoint": endpoint,
         "nodeRegistration": {"name": node, "criSocket": socket},
@@ -137,6 +138,11 @@ async def config_file(
     )
     documents = (text.strip().removeprefix("---") for text in (own, kubelet, proxy) if text)
     return "\n---\n".join(documents) + "\n"
+
+
+async def annotate_cri_socket(client: KubeClient, node: str, socket: str) -> None:
+    body = {"metadata": {"annotations": {_CRI_SOCKET: socket}}}
+    await client.send("PATCH", node_path(node), body, IgnoredResponse, patch=True)
 
 
 async def bind_cluster_admins(client: KubeClient) -> None:

@@ -58,6 +58,14 @@ class LiveKubeadm:
         config = await self._hosts.read_file(host, KUBELET_CONFIG) or ""
         await self._run(host, part, release, commands.kubelet_patch(config), epoch)
 
+    async def restore_cri_socket(self, host: str, node: str, epoch: int) -> None:
+        instance = await self._hosts.read_file(host, kubeadm_flags.INSTANCE_CONFIG) or ""
+        if socket := kubeadm_flags.cri_socket(instance):
+            before = await self._hosts.read_file(host, kubeadm_flags.FILE) or ""
+            if (after := kubeadm_flags.with_cri_socket(before, socket)) != before:
+                await self._hosts.write_file(host, kubeadm_flags.FILE, before, after, epoch)
+            await cluster.annotate_cri_socket(self._client, node, socket)
+
     async def list_images(self, host: str, version: str, config: str) -> list[str]:
         kubeadm = posixpath.join(self._directory(version), "kubeadm")
         config = kubeadm_config.for_listing_images(config, version)

@@ -13,7 +13,7 @@ from typing import get_args
 
 from pawl.core.model.actions.action import Action
 from pawl.core.model.actions.add_ons import InstallAddOn, SetAddOnImages, UpgradeAddOns
-from pawl.core.model.actions.api_server import FinalizeApiServer, UpgradeApiServer
+from pawl.core.model.actions.api_server import EmulateApiServer, FinalizeApiServer, UpgradeApiServer
 from pawl.core.model.actions.backup import BackupEtcd
 from pawl.core.model.actions.certificates import RenewCertificates
 from pawl.core.model.actions.checkpoints import PointOfNoReturn, Preflight, Soak, VerifyUpgrade
@@ -28,7 +28,7 @@ from pawl.core.model.actions.etcd_cluster import (
 )
 from pawl.core.model.actions.etcd_member import UpgradeEtcdMember
 from pawl.core.model.actions.groups import PublishTemplate, ReplaceMachine, VerifyGroup
-from pawl.core.model.actions.kubeadm import StageImages, UpdateKubeadmConfig
+from pawl.core.model.actions.kubeadm import RevertKubeadmConfig, StageImages, UpdateKubeadmConfig
 from pawl.core.model.actions.nodes import (
     MaintainNode,
     UntaintNodes,
@@ -42,6 +42,7 @@ AnyAction = (
     | StageBinaries
     | StageImages
     | UpdateKubeadmConfig
+    | RevertKubeadmConfig
     | BackupEtcd
     | MoveEtcdLeader
     | UpgradeEtcdMember
@@ -52,6 +53,7 @@ AnyAction = (
     | RenewCertificates
     | UpgradeApiServer
     | FinalizeApiServer
+    | EmulateApiServer
     | UpgradeController
     | PublishTemplate
     | ReplaceMachine

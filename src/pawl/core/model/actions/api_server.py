@@ -83,3 +83,21 @@ class FinalizeApiServer(ApiServerAction, frozen=True, kw_only=True, tag="finaliz
     @property
     def source(self) -> str:
         return self.target
+
+
+class EmulateApiServer(ApiServerAction, frozen=True, kw_only=True, tag="emulate-api-server"):
+    """Revert the finalization of an API server: restart it with `--emulated-version`."""
+
+    host: Name
+    target: VersionText
+    emulate: OptionalVersion
+
+    @property
+    def source(self) -> str:
+        return self.target
+
+    def is_at_target(self, state: ClusterState) -> bool | None:
+        """Return whether the server serves the old minor version, with either binary."""
+        server = state.api_server(self.host)
+        served = effective_api_server_minor(server, state) if server else None
+        return None if served is None else served <= Minor.parse(self.emulate)

@@ -34,3 +34,13 @@ class UpdateKubeadmConfig(Action, frozen=True, kw_only=True, tag="update-kubeadm
     NON_DISRUPTIVE = True
 
     flags: tuple[LongFlag, ...]
+
+
+class RevertKubeadmConfig(Action, frozen=True, kw_only=True, tag="revert-kubeadm-config"):
+    """Return kubeadm-config to an older Kubernetes version, and to a format that its kubeadm can
+    read. Other changes since the upgrade are kept."""
+
+    SECONDS = 0.5
+    NON_DISRUPTIVE = True
+
+    version: VersionText

@@ -1,4 +1,4 @@
-"""Kubelet flags that an earlier kubeadm wrote, and that pawl removes before a kubelet upgrade."""
+"""Kubelet flags that kubeadm wrote, and that pawl migrates before it changes a kubelet."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from pawl.core.model.version_table import KUBEADM_KUBELET_FLAGS_REMOVED
 
 FILE = "/var/lib/kubelet/kubeadm-flags.env"
 """Where `kubeadm init` and `join` write flags (kubeadm `app/constants`)."""
+INSTANCE_CONFIG = "/var/lib/kubelet/instance-config.yaml"
 
 
 def takes_out(minor: str, flag: str) -> bool:
@@ -32,3 +33,23 @@ def without_removed_flags(text: str, version: str) -> str:
         value = r"""(?:\\"[^"]*\\"|[^\s"'])*"""
         text = re.sub(rf"[ \t]*--{name}(?:=|[ \t]+(?!-)){value}", "", text)
     return text
+
+
+def cri_socket(instance_config: str) -> str:
+    """Return the CRI socket in instance-config.yaml, or "" if it has no plain socket path."""
+    pattern = r'^containerRuntimeEndpoint: *"?((?:unix://)?/[\w./-]+)"? *$'
+    found = re.search(pattern, instance_config, re.MULTILINE | re.ASCII)
+    return found[1] if found else ""
+
+
+def with_cri_socket(text: str, socket: str) -> str:
+    """Return the content of kubeadm-flags.env with a flag for the CRI socket, unless it has one."""
+    flag = "--container-runtime-endpoint"
+    if flag in text:
+        return text
+    return re.sub(
+        r'(?<=^KUBELET_KUBEADM_ARGS=").*(?="$)',
+        lambda others: f"{flag}={socket} {others[0]}".rstrip(),
+        text,
+        flags=re.MULTILINE,
+    )

@@ -3,7 +3,8 @@
 The plan's text, approvals, `pawl rollback` and the report all use this package.
 
     undo      how to roll back each kind of step, given the current cluster state
-    ways      the rollback paths that are available now, cheapest first
+    scope     the changes outside the run that must also be rolled back
+    paths     the rollback paths that are available now, cheapest first
     steps     the plan that executes a rollback path
     restore   the commands that restore an etcd snapshot, as a last resort
 """

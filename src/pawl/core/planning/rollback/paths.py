@@ -1,8 +1,8 @@
 """Lists the available rollback paths, for each step of a plan and at any moment of a run.
 
 A rollback path reverts everything after the last step that it keeps. The cheapest path comes first
-and reverts only the most recent part of the plan. Later paths revert more. If a step cannot be
-rolled back without data loss, the last path restores the snapshot taken before that step.
+and reverts only the most recent part of the plan. Later paths revert more. After a point of
+no return, the last path restores the snapshot that was taken before it.
 """
 
 from __future__ import annotations
@@ -13,11 +13,16 @@ from itertools import takewhile
 import msgspec
 from msgspec.structs import replace
 
-from pawl.core.model.actions import BackupEtcd, PublishTemplate, ReplaceMachine
+from pawl.core.model.actions import BackupEtcd, PublishTemplate, ReplaceMachine, UpdateKubeadmConfig
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, RollbackPath, Step
 from pawl.core.model.run_state import RunState
-from pawl.core.planning.rollback.undo import StepRollback, rehearsed_rollback, rollback_of
+from pawl.core.planning.rollback.undo import (
+    PREVIOUS_MINOR,
+    StepRollback,
+    rehearsed_rollback,
+    rollback_of,
+)
 from pawl.core.preflight import canary
 
 NOTHING = RollbackPath(
@@ -126,6 +131,8 @@ def available_rollbacks(
                 return (*paths, *_restored(plan, view, *blocker))
             newest = newest or rollback.path
             blocker = (step.id, rollback.stays) if rollback.stays else blocker
+            if rollback.is_finalized and not blocker[0]:
+                blocker = (step.id, "Use this only as a last resort.")
             if rollback.best_effort:
                 newest, blocker = (
                     rollback.path,
@@ -135,6 +142,11 @@ def available_rollbacks(
             later_parts.append(newest)
             paths.append(RollbackOption(path=_combine(later_parts), to_step=kept))
     return (*paths, *_restored(plan, view, *blocker))
+
+
+def previous_version_path(paths: Sequence[RollbackOption]) -> RollbackOption | None:
+    """Return the cheapest path that reverts a finalized upgrade, or None if there is none."""
+    return next((p for p in paths if p.path.name == PREVIOUS_MINOR), None)
 
 
 def _restored(plan: Plan, view: RunState, step_id: str, why: str) -> list[RollbackOption]:
@@ -241,7 +253,7 @@ def _parts(plan: Plan) -> Iterator[tuple[str, list[Step]]]:
     for before, step in zip(("", *(s.id for s in plan.steps)), plan.steps, strict=False):
         phase, hop = [*step.id.split("/"), ""][:2]
         begins = ("nodes" if phase == "add-ons" else phase, hop)  # kube-proxy belongs to the nodes.
-        if begins != name or not parts:
+        if not parts or (begins != name and not isinstance(step.action, UpdateKubeadmConfig)):
             parts.append((before, []))
             name = begins
         parts[-1][1].append(step)

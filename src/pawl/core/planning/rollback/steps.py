@@ -15,9 +15,11 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from pawl.core.decision import leftovers
+from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.model.actions import (
     AnyAction,
     EnableEtcdDowngrade,
+    FinalizeApiServer,
     InstallAddOn,
     MaintainNode,
     NodeAction,
@@ -39,26 +41,29 @@ from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, GroupRole
 from pawl.core.model.facts.kubespray import Kubespray
-from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.findings import Finding, Severity, finding
 from pawl.core.model.plan import Origin, Plan, Step, Target
 from pawl.core.model.run_state import ENDED, RunState
 from pawl.core.model.settings.config import Config
-from pawl.core.model.version import Version
+from pawl.core.model.version import Version, minor_of
 from pawl.core.planning import add_ons as plan_add_ons
 from pawl.core.planning import etcd as plan_etcd
 from pawl.core.planning import groups
 from pawl.core.planning import nodes as plan_nodes
 from pawl.core.planning.api_server_stops import API_SERVER
-from pawl.core.planning.control_plane_rollback import roll_back_control_plane
+from pawl.core.planning.control_plane_rollback import revert_finalization, roll_back_control_plane
+from pawl.core.planning.downtime import announce_downtime
 from pawl.core.planning.draft import Draft
-from pawl.core.planning.kubespray import uses_kubespray, with_inventory
+from pawl.core.planning.kubeadm import plan_config_revert
+from pawl.core.planning.kubespray import uses_kubespray, version_prefix, with_inventory
 from pawl.core.planning.maintenance import used_hooks
 from pawl.core.planning.maintenance_steps import roll_back_containerd
 from pawl.core.planning.planner import source_of
 from pawl.core.planning.restarts import with_api_downtime
+from pawl.core.planning.rollback import scope
 from pawl.core.planning.rollback.paths import NOTHING, steps_to_undo
-from pawl.core.planning.rollback.undo import StepRollback, runs_source
-from pawl.core.preflight import canary
+from pawl.core.planning.rollback.undo import StepRollback, newest_served, runs_source
+from pawl.core.preflight import canary, interrupted
 from pawl.core.preflight.checks.etcd_store import downgrade_flag_warnings
 from pawl.core.preflight.deletions import ETCD_LOCATION, unfinished_replacements
 
@@ -69,12 +74,17 @@ RestoredVersions = Mapping[tuple[str, str], str]
 
 
 def plan_rollback(
-    plan: Plan, view: RunState, state: ClusterState, config: Config, kept: str = ""
+    plan: Plan,
+    view: RunState,
+    state: ClusterState,
+    config: Config,
+    kept: str = "",
+    moves: DrainForecast | None = None,
 ) -> Plan:
     """Return a rollback plan that reverts the changes that an upgrade plan made after the step with
     the ID `kept`.
 
-    An empty `kept` rolls back the whole run.
+    An empty `kept` rolls back the whole run. `moves` replaces the upgrade's drain forecast.
 
     Raises:
         Refused: A step cannot be rolled back without data loss, or there is nothing to roll back.
@@ -88,11 +98,19 @@ def plan_rollback(
                 for reason in dict.fromkeys(blockers)
             ]
         )
-    actions = [a for step, _ in changed for a in _split(step.action)]
+    actions = [a for step, r in changed for a in _split(step.action, state, r.is_finalized)]
+    release = scope.previous_release(plan, actions)
+    finalized = release if any(r.is_finalized for _, r in changed) else None
+    if finalized:
+        actions = [*scope.other_upgrades(plan, actions, state, finalized), *actions]
     warnings = tuple(
         dict.fromkeys(_best_effort_warning(step, r) for step, r in changed if r.best_effort)
     )
-    rollback_plan = _plan(plan, view, kept, actions, state, config, warnings=warnings)
+    if finalized:
+        warnings = (_downgrade_warning(finalized),)
+    rollback_plan = _plan(
+        plan, view, kept, actions, state, config, warnings=warnings, release=finalized, moves=moves
+    )
     if rollback_plan is None:
         abort = " Run `pawl runs abort` to end the run and revert its temporary changes."
         raise Refused(
@@ -102,6 +120,18 @@ def plan_rollback(
             ]
         )
     return rollback_plan
+
+
+def _downgrade_warning(release: Version) -> Finding:
+    return finding(
+        "C029",
+        "control plane",
+        f"returns to {release.minor_line} with its current data. Kubernetes does not support "
+        "downgrades in general, and version emulation is an alpha feature. pawl's tests roll back "
+        "real kubeadm clusters from 1.34 and 1.31, and simulate the other versions.",
+        "Review the readiness findings. If the old version fails, upgrade again.",
+        warn=True,
+    )
 
 
 def _best_effort_warning(step: Step, rollback: StepRollback) -> Finding:
@@ -136,21 +166,31 @@ def plan_before_restore(
         action
         for step, rollback in changed
         if not (rollback.closed or rollback.best_effort) and step.phase != "etcd"
-        for action in _split(step.action)
-        if not isinstance(action, EtcdMemberAction)
+        for action in _split(step.action, state)
+        if not isinstance(action, EtcdMemberAction | FinalizeApiServer)
+        if not (rollback.is_finalized and isinstance(action, UpgradeApiServer | GroupAction))
         # A driver may report the old machines as outdated even after their rollback.
         if not (view.aborted and isinstance(action, GroupAction) and runs_source(action, state))
     ]
     return _plan(plan, view, kept, actions, state, config, restored)
 
 
-def _split(action: AnyAction) -> tuple[AnyAction, ...]:
+def _split(
+    action: AnyAction, state: ClusterState, finalized: bool = False
+) -> tuple[AnyAction, ...]:
     """Split an action that upgrades several components of a control plane node into separate
     actions that can be rolled back individually."""
     if not isinstance(action, UpgradeControlPlaneNode):
         return (action,)
     work = MaintainNode(host=action.host, node=action.node, maintenance=action.maintenance)
-    return (*action.parts_without_api_server, work)
+    parts = (
+        part
+        for part in action.parts_without_api_server
+        # An etcd upgrade of a later run stays.
+        if part.component != "etcd" or part.runs(state) in (None, part.source, part.target)
+    )
+    server = (c for c in action.changes if finalized and isinstance(c, FinalizeApiServer))
+    return (*server, *parts, work)
 
 
 def _changed_after(
@@ -176,16 +216,22 @@ def _plan(
     state: ClusterState,
     config: Config,
     to_stage: RestoredVersions | None = None,
+    *,
     warnings: tuple[Finding, ...] = (),
+    release: Version | None = None,
+    moves: DrainForecast | None = None,
 ) -> Plan | None:
     """Return a rollback plan that reverts `actions` (newest first) and uploads the binaries in
-    `to_stage` to their hosts.
+    `to_stage` to their hosts. `release` is set if a finalized upgrade returns to that release.
 
     Return None if the plan would have no steps.
     """
+    target = _target(plan, actions)
     draft = Draft(
         state=state,
-        target=_target(plan, actions),
+        target=replace(target, kubernetes=str(release)) if release else target,
+        drain_seconds=moves.drain_seconds if moves else {},
+        node_groups=moves.node_groups if moves else (),
         config=config,
         releases={},
         is_rollback=True,
@@ -196,13 +242,15 @@ def _plan(
             if isinstance(a, NodeAction) and a.maintenance.containerd
         },
     )
+    if release and not interrupted.out_of_service(state, plan.target):
+        _stage_first(draft, actions)
     if actions:
         _uncordon_unchanged_nodes(draft, plan, view, {a.node for a in actions})
     _add_ons(draft, actions, "after")
     _kube_proxies(draft, actions)
     _nodes(draft, actions)
     roll_back_containerd(draft)
-    _control_plane(draft, actions, best_effort=bool(warnings))
+    _control_plane(draft, actions, release, best_effort=bool(warnings))
     _etcd(draft, actions)
     _add_ons(draft, actions, "before")
     for (component, host), version in (to_stage or {}).items():
@@ -231,7 +279,12 @@ def _plan(
         cluster=plan.cluster,
         target=draft.target,
         source=source_of(state),
-        origin=Origin(run=view.run, to_step=kept),
+        origin=Origin(
+            run=view.run,
+            to_step=kept,
+            plan=plan.digest,
+            from_minor=str(newest_served(state)) if release else "",
+        ),
         findings=(*warnings, *waived, *(f for f in unfinished if f.severity is Severity.WARNING)),
         hooks=used_hooks(draft.steps, config),
         pace=config.policy.pace,
@@ -241,9 +294,26 @@ def _plan(
         steps=tuple(_as_rollback_step(s) for s in draft.steps),
         downtime=plan.downtime if any(s.action.node for s in draft.steps) else (),
     )
+    if moves:
+        downtime = announce_downtime(rollback.steps, moves)
+        rollback = replace(rollback, rolling_restarts=moves.rolling_restarts, downtime=downtime)
     if uses_kubespray(state, config):
-        rollback = with_inventory(rollback, draft.state, Kubespray())
+        rollback = with_inventory(rollback, draft.state, Kubespray(prefix=version_prefix(plan)))
     return with_api_downtime(rollback, state, config).with_digest()
+
+
+def _stage_first(draft: Draft, actions: list[AnyAction]) -> None:
+    """Stage the old binaries before the first change, because they may no longer be available."""
+    kinds = (UpgradeApiServer, UpgradeController, UpgradeNode, UpgradeKubeProxy)
+    sources = {(a.on(draft.state), a.component): a.source for a in actions if isinstance(a, kinds)}
+    why = "Stages the old binary, and checks that it accepts the current flags."
+    with draft.parallel():
+        for (host, component), source in sorted(sources.items()):
+            if draft.state.installed(host, component).selected_version not in ("", source):
+                action = StageBinaries(host=host, component=component, version=source)
+                step = f"preflight/{source}/stage/{component}/{host}"
+                draft.add(step, action, why=why, keep=True)
+                draft.staged.add(action)
 
 
 def _as_rollback_step(step: Step) -> Step:
@@ -359,7 +429,9 @@ def _publish_previous(
     return found
 
 
-def _control_plane(draft: Draft, actions: list[AnyAction], *, best_effort: bool) -> None:
+def _control_plane(
+    draft: Draft, actions: list[AnyAction], release: Version | None, *, best_effort: bool
+) -> None:
     to: dict[tuple[str, str], Version] = {}
     for action in actions:
         match action:
@@ -369,8 +441,15 @@ def _control_plane(draft: Draft, actions: list[AnyAction], *, best_effort: bool)
                 to[action.component, action.host] = Version.parse(action.source)
     if published := _publish_previous(draft, actions, "control-plane"):
         groups.plan_control_plane_groups(draft, min(version for _, version in published))
-    if to:
+    elif release:
+        revert_finalization(draft, to, release)
+    elif to:
         roll_back_control_plane(draft, to, best_effort=best_effort)
+        if any(
+            isinstance(a, UpgradeApiServer) and minor_of(a.source) == minor_of(a.target)
+            for a in actions
+        ):
+            plan_config_revert(draft, min(to.values()))
 
 
 def _etcd(draft: Draft, actions: list[AnyAction]) -> None:

@@ -4,8 +4,8 @@ These events end a rollback path:
 
 - etcd: the old binary cannot start once the cluster version is past its minor version. After that,
   only an online downgrade remains, if etcd supports one.
-- API servers: once any of them serves the new minor version without emulation, etcd may contain
-  objects that the old binary cannot read. Until then, the old binary can be restored.
+- API servers: a finalized upgrade can return only to the previous minor version, and not below the
+  minimum compatibility version, which determines the storage versions (KEP-4330).
 - A canary API server: without emulation, the first API server can be rolled back as a best effort
   until a second component is upgraded.
 """
@@ -35,7 +35,7 @@ from pawl.core.model.actions.container_runtime import containerd_change
 from pawl.core.model.actions.etcd_member import EtcdMemberAction
 from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
-from pawl.core.model.facts import machines
+from pawl.core.model.facts import flags, machines
 from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.effective_version import effective_api_server_minor
@@ -48,6 +48,8 @@ from pawl.core.preflight.versions import version_of
 
 BEST_EFFORT = "best-effort"
 """The name of the rollback method for a canary API server, which is only best effort."""
+PREVIOUS_MINOR = "previous-minor"
+"""The name of the rollback method for a finalized upgrade."""
 
 
 class StepRollback(NamedTuple):
@@ -66,6 +68,10 @@ class StepRollback(NamedTuple):
     @property
     def best_effort(self) -> bool:
         return self.path.name == BEST_EFFORT
+
+    @property
+    def is_finalized(self) -> bool:
+        return self.path.name == PREVIOUS_MINOR
 
 
 def _available(name: str, how: str) -> StepRollback:
@@ -95,7 +101,7 @@ def _kubernetes_rollback(action: Action, state: ClusterState) -> StepRollback | 
     """Return the result of `rollback_of` without regard to containerd."""
     match action:
         case FinalizeApiServer():
-            return _blocked_if_serving(action.host, Minor.parse(action.target), state)
+            return minor_rollback(Minor.parse(action.target) + -1, state)
         case UpgradeControlPlaneNode():
             return _control_plane_node(action, state)
         case ComponentAction() if not _has_effect(action, state):
@@ -148,6 +154,10 @@ def _has_effect(action: ComponentAction, state: ClusterState) -> bool:
     """Return whether an in-place upgrade has left any change to revert, even a partial one."""
     if action.source in ("", action.target):
         return False
+    if isinstance(action, UpgradeApiServer) and state.api_server(action.host) is None:
+        return any(_has_effect(replace(action, host=a.host), state) for a in state.api_servers)
+    if state.host(action.on(state)) is None or (action.node and not state.node(action.node)):
+        return False  # It has left the cluster.
     overrides: dict[str, object] = {"emulate": ""} if action.emulate else {}
     if action.maintenance:
         overrides["maintenance"] = NO_MAINTENANCE
@@ -191,6 +201,42 @@ _CANCEL = _available(
 # -- the control plane -----------------------------------------------------------------------------
 
 
+def newest_served(state: ClusterState) -> Minor | None:
+    """Return the newest minor version that an API server serves, or would serve once started."""
+    servers = (
+        replace(a, version=str(version))
+        for a in state.api_servers
+        if (version := version_of("kube-apiserver", a, state))
+    )
+    return max((m for a in servers if (m := effective_api_server_minor(a, state))), default=None)
+
+
+def minor_rollback(minor: Minor, state: ClusterState) -> StepRollback | None:
+    """Return how the API servers return to `minor`, or None if none serves a later version."""
+    served = newest_served(state)
+    if served is None or served <= minor:
+        return None
+    for server in state.api_servers:
+        binary = version_of("kube-apiserver", server, state)
+        if binary and binary.minor_line - minor > 1:
+            return _unavailable(
+                f"The API servers run {binary.minor_line}, and pawl rolls back only one minor "
+                f"version, not to {minor}."
+            )
+        in_use = state.installed(server.host, "kube-apiserver").flags
+        flag = flags.value_of(in_use, "--min-compatibility-version") or ""
+        for floor in map(minor_of, (server.min_compatibility_version or "", flag.split("=")[-1])):
+            if floor and floor > minor:
+                return _unavailable(
+                    f"etcd contains data whose minimum compatibility version is {floor}, so "
+                    f"{minor} may be unable to read it."
+                )
+    return _available(
+        PREVIOUS_MINOR,
+        f"The control plane returns to {minor} and keeps its data, if the readiness check passes.",
+    )
+
+
 def _blocked_if_serving(host: str, minor: Minor, state: ClusterState) -> StepRollback | None:
     """Return a result that marks rollback as impossible if the API server on the host already
     serves the minor version `minor` or a later one. Otherwise, return None."""
@@ -211,9 +257,8 @@ def _api_server(action: UpgradeApiServer, state: ClusterState) -> StepRollback:
     source, target = Version.parse(action.source), Version.parse(action.target)
     if source.minor_line > target.minor_line:
         return _unavailable(f"This is already a rollback. To return to {source}, make a new plan.")
-    server = state.api_server(action.host)
-    if action.emulate and server is not None and server.version is None:
-        return _control_plane(source)  # It is stopped, and only ever starts with emulation.
+    if action.emulate:  # A stopped server may not have its emulation flag yet.
+        state = replace(state, api_servers=tuple(a for a in state.api_servers if a.version))
     crosses = source.minor_line < target.minor_line and not action.emulate
     if crosses and canary_host(state, target.minor_line) == action.host:
         return _available(
@@ -222,7 +267,7 @@ def _api_server(action: UpgradeApiServer, state: ClusterState) -> StepRollback:
             "This is best effort: Kubernetes does not support downgrades, and fields that only "
             f"{target.minor_line} knows may be lost.",
         )
-    return _blocked_if_serving(action.host, source.minor_line + 1, state) or _control_plane(source)
+    return minor_rollback(source.minor_line, state) or _control_plane(source)
 
 
 def _controller(action: UpgradeController, state: ClusterState) -> StepRollback:
@@ -231,6 +276,9 @@ def _controller(action: UpgradeController, state: ClusterState) -> StepRollback:
         return _unavailable(f"This is already a rollback. To return to {source}, make a new plan.")
     span = skew.api_range(state)
     if span is not None and span[1] > source.minor_line:
+        finalized = minor_rollback(source.minor_line, state)
+        if finalized and not finalized.closed:
+            return finalized
         how = f"Controllers are rolled back to {source}; API servers keep their version."
         return _available("old-binary", how)
     return _control_plane(source)
@@ -239,7 +287,7 @@ def _controller(action: UpgradeController, state: ClusterState) -> StepRollback:
 def _control_plane_node(
     action: UpgradeControlPlaneNode, state: ClusterState
 ) -> StepRollback | None:
-    blocked = _blocked_if_serving(action.host, Minor.parse(action.target), state)
+    blocked = minor_rollback(Minor.parse(action.target) + -1, state)
     if not any(_has_effect(part, state) for part in action.parts_without_api_server):
         return blocked
     how = (
@@ -250,6 +298,8 @@ def _control_plane_node(
         how = f"{how}, and etcd to {etcd}"
     if blocked is None:
         return _available("old-binary", f"{how}.")
+    if not blocked.closed:
+        return _available(PREVIOUS_MINOR, f"{how}. {blocked.path.description}")
     how = f"{how}; API servers keep their version."
     return StepRollback(
         RollbackPath(name="old-binary", description=how), stays=blocked.path.description

@@ -186,8 +186,8 @@ def two_step(facts: Facts) -> Iterator[Finding]:
         "C005",
         "control plane",
         f"{why}, so each minor upgrade up to {last} starts with a canary API server. Rolling the "
-        "canary back to the old binary is best effort. After the point of no return, the API "
-        "servers can be rolled back only by restoring an etcd snapshot.",
+        "canary back to the old binary is best effort. After the point of no return, a rollback "
+        "requires a readiness check.",
         remedy,
         warn=True,
     )

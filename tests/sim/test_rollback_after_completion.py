@@ -1,0 +1,173 @@
+"""Rolls completed upgrades back to the previous minor version, without a snapshot restore."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
+from pawl.core.model.errors import Refused
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.version import Minor
+from pawl.core.model.version_table import EMULATION_FLOOR, KUBEADM_COREDNS
+from pawl.core.planning.rollback.paths import previous_version_path
+from pawl.simulator.cluster import SimCluster
+from support.sampling import sampled
+from support.sim.harness import (
+    RUN,
+    Crash,
+    CrashAtEachEffect,
+    build_plan,
+    run_plan,
+    versions,
+    virtual,
+)
+from support.sim.rollback import FAST_POLICY, running_components
+
+HOPS = {
+    f"{layout} {minor}": (layout == "kubeadm", minor)
+    for layout in ("kubeadm", "units")
+    for minor in sorted(KUBEADM_COREDNS)[:-1]
+}
+
+
+def small_cluster(**shape: Any) -> SimCluster:
+    shape = {"etcd": 1, "control_planes": 1, "workers": 2, "workloads": False} | shape
+    return SimCluster(policy=FAST_POLICY, elections=None, **shape)
+
+
+async def complete(cluster: SimCluster, plan: Plan, run: str) -> None:
+    result = await run_plan(cluster, plan, run=run)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+
+
+async def upgrade(cluster: SimCluster, to: str = "1.37.0", run: str = RUN, **more: Any) -> None:
+    await complete(cluster, build_plan(cluster, Target(kubernetes=to, **more)), run)
+
+
+async def rollback_plan(cluster: SimCluster, run: str = RUN, to_step: str = "") -> Plan:
+    found = await find_rollback_options(cluster.session(), run)
+    if not to_step:
+        path = previous_version_path(found.paths)
+        assert path is not None
+        to_step = path.to_step
+    plan = (await prepare_rollback(found, cluster.session(), to_step)).plan
+    assert plan is not None
+    return plan
+
+
+@pytest.mark.parametrize("hop", sampled(HOPS, "kubeadm 1.33", "units 1.30"))
+@virtual
+async def test_every_hop_is_rolled_back_and_upgraded_again(hop: str) -> None:
+    kubeadm, old = HOPS[hop]
+    cluster = small_cluster(kubeadm=kubeadm, kubernetes=f"{old}.0", etcd=3, control_planes=3)
+    before = running_components(cluster.state())
+    await upgrade(cluster, f"{old + 1}.0")
+    plan = await rollback_plan(cluster)
+    kinds = [s.action.kind for s in plan.steps]
+    order = [k.partition("-")[0] for k in kinds if k.endswith(("api-server", "soak"))]
+    assert order == (
+        [*["emulate"] * 3, "soak", *["upgrade"] * 3]
+        if old >= EMULATION_FLOOR
+        else ["upgrade", "soak", "upgrade", "upgrade"]
+    )
+    assert plan.api_outages == 0
+    assert "does not support downgrades" in plan.findings[0].message
+    await complete(cluster, plan, "back")
+    assert running_components(cluster.state()) == before
+    assert cluster.world.kubeadm_config == f"{old}.0"
+    assert ("cp-1 cri-socket" in cluster.world.configured) == (kubeadm and old == Minor(1, 33))
+    await upgrade(cluster, f"{old + 1}.0", "again")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("two_step", [True, False])
+@virtual
+async def test_rollback_survives_a_crash_at_each_effect(two_step: bool) -> None:
+    cluster = small_cluster(kubeadm=True, etcd=3, control_planes=3)
+    before = running_components(cluster.state())
+    await upgrade(cluster, two_step=two_step)
+    plan, hook, result = await rollback_plan(cluster), CrashAtEachEffect(), None
+    while result is None:
+        with suppress(Crash):
+            result = await run_plan(cluster, plan, run="back", hook=hook)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+    assert running_components(cluster.state()) == before
+
+
+@pytest.mark.parametrize("kubeadm", [True, False])
+@virtual
+async def test_rollback_needs_no_journal_old_binaries_or_original_nodes(kubeadm: bool) -> None:
+    cluster = small_cluster(kubeadm=kubeadm)
+    before, world = versions(cluster), cluster.world
+    await upgrade(cluster)
+    await upgrade(cluster, "1.37.1", "patch")
+    cluster.journal = type(cluster.journal)()
+    for host in world.hosts.values():
+        for staged in host.staged.values():
+            staged.pop("1.36.0", None)
+    host, node = world.hosts.pop("worker-2"), world.nodes.pop("worker-2")
+    host.name = node.name = node.host = "worker-9"
+    world.hosts[host.name], world.nodes[node.name] = host, node
+    hosts = (
+        replace(h, name=host.name) if h.name == "worker-2" else h for h in cluster.config.hosts
+    )
+    cluster.config = replace(cluster.config, hosts=tuple(hosts))
+    plan = await rollback_plan(cluster, "")
+    kinds = [s.action.kind for s in plan.steps]
+    assert set(kinds[: kinds.count("stage-binaries")]) == {"stage-binaries"}
+    await complete(cluster, plan, "back")
+    assert versions(cluster) == before
+
+
+@virtual
+async def test_rollback_includes_the_changes_of_other_runs() -> None:
+    cluster = small_cluster(kubeadm=True)
+    before = versions(cluster)
+    await upgrade(cluster, only=("control-plane",))
+    await upgrade(cluster, run="nodes")
+    await complete(cluster, await rollback_plan(cluster), "back")
+    assert versions(cluster) == before
+    assert "1.37" not in str(cluster.state().add_ons)
+
+
+@virtual
+async def test_rollback_can_stop_at_emulation() -> None:
+    cluster = small_cluster()
+    before = versions(cluster)
+    await upgrade(cluster)
+    plan = await rollback_plan(cluster, to_step="control-plane/1.37.0/point-of-no-return")
+    await complete(cluster, plan, "back")
+    assert versions(cluster) == before | {"kube-apiserver": {"1.37.0"}}
+
+
+@virtual
+async def test_two_minor_versions_are_refused_at_once_and_in_sequence() -> None:
+    cluster = small_cluster(kubernetes="1.35.0")
+    await upgrade(cluster, "1.36.0")
+    await upgrade(cluster, "1.37.0", "second")
+    with pytest.raises(Refused, match="only one minor version"):
+        await rollback_plan(cluster, to_step="preflight")
+    await complete(cluster, await rollback_plan(cluster, "second"), "back")
+    with pytest.raises(Refused, match=r"minimum compatibility version is 1\.36"):
+        await rollback_plan(cluster, to_step="preflight")
+
+
+@virtual
+async def test_untrusted_record_and_raised_compatibility_version_are_refused() -> None:
+    cluster = small_cluster()
+    await upgrade(cluster)
+    host = cluster.world.hosts["cp-1"]
+    host.flags["kube-apiserver"] += ("--min-compatibility-version=kube=1.37",)
+    with pytest.raises(Refused, match=r"minimum compatibility version is 1\.37"):
+        await rollback_plan(cluster, to_step="preflight")
+    for host in cluster.world.hosts.values():
+        host.plans.clear()
+    with pytest.raises(Refused, match="PAWL-P006"):
+        await rollback_plan(cluster, "")
+    cluster.world.records["pawl-upgrade-1.37"]["plan"] = "AAAA"
+    with pytest.raises(Refused, match="Cannot read the ConfigMap"):
+        await rollback_plan(cluster, "")
