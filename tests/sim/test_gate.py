@@ -5,13 +5,17 @@ tests/slow/test_gate_sweep.py injects every fault at every action of every scena
 
 from __future__ import annotations
 
+import shlex
 from typing import Any
 
 import anyio
 import pytest
 from msgspec.structs import replace
 
+from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
+from pawl.core.engine.effects import Effect, NoHook
 from pawl.core.model.errors import Refused, StepFailed
+from pawl.core.model.events import Resumed
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.facts.groups import GroupProgress, Replacement
 from pawl.core.model.plan import Target
@@ -28,6 +32,7 @@ from support.sim.gate_sweep import Intercepted, distort, sweep
 from support.sim.group_runs import At, abort, changes, complete, roll_back, target_for
 from support.sim.groups import assert_settled, grouped
 from support.sim.harness import (
+    RUN,
     build_plan,
     pause,
     plan_with_drain_forecast,
@@ -297,3 +302,80 @@ async def test_old_machine_is_kept_while_its_successor_is_under_pressure() -> No
     ended = await run_plan(cluster, plan, session=session)
     assert "reports DiskPressure" in ended.why
     assert set(plan.source.placement) <= {n.name for n in cluster.state().nodes}
+
+
+@pytest.mark.parametrize("code", ["PAWL-W111", "PAWL-W000"])
+@virtual
+async def test_rollback_stops_at_a_new_blocker_until_the_suggested_waiver_exists(code: str) -> None:
+    cluster = with_deployments(Deployment("shop", "batch", 3), pace=Pace())
+    await complete(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
+    session, evicted = cluster.session(), changes(cluster, "evict")
+    plan = (await prepare_rollback(await find_rollback_options(session, RUN), session)).plan
+    for pod in cluster.world.pods.pods.values():
+        pod.kept = OPT_OUT * (code == "PAWL-W111")
+    cluster.world.pods.unread = (Unread(source="StatefulSet", why="403"),) * (code == "PAWL-W000")
+    ended = await run_plan(cluster, plan, run="back")
+    assert changes(cluster, "evict") == evicted
+    (subject,) = shlex.split(ended.why.partition(f"waive {code}")[2].partition("--reason")[0])
+    session.waivers = (
+        Waiver(code=code, subject=subject, owner="ana", expires="2999-01-01", reason="Agreed."),
+    )
+    cluster.journal.append(Resumed(at=0.0, run="back", by="test"))
+    assert (await run_plan(cluster, plan, run="back", session=session)).outcome == "done"
+    assert "waived by ana" in str(cluster.journal.entries)
+
+
+@pytest.mark.parametrize("component", ["kube-scheduler", "containerd"])
+@virtual
+async def test_automatic_rollback_needs_no_load_balancer(component: str) -> None:
+    cluster = SimCluster(**SMALL, kubeadm=True, containerd="1.7.28")
+    world, is_runtime = cluster.world, component == "containerd"
+    plan = build_plan(
+        cluster, Target(containerd="2.2.0") if is_runtime else Target(kubernetes="1.37.0")
+    )
+
+    class BreakNode(NoHook):
+        async def after(self, effect: Effect) -> None:
+            host = effect.target.partition("/")[0]
+            if effect.name == "switch" and component in effect.target and host in world.balancer:
+                version = world.hosts[host].current["kube-scheduler"]
+                world.crashing = {("kube-scheduler", version)} if world.balancer_up else set()
+                world.balancer_up = False
+
+    ended = await run_plan(cluster, plan, hook=BreakNode())
+    assert not world.balancer_up
+    units = [world.hosts[host].units[component] for host in world.balancer]
+    assert {(u.up, u.version) for u in units} == {(True, "1.7.28" if is_runtime else "1.36.0")}, (
+        ended.why
+    )
+
+
+@virtual
+async def test_run_takes_no_lease_in_a_cluster_with_another_uid() -> None:
+    cluster = SimCluster(**SMALL)
+    cluster.world.uid = "production"
+    plan = build_plan(cluster)
+    cluster.world.uid = "staging"
+    with pytest.raises(Refused, match="made for another cluster"):
+        await run_plan(cluster, plan)
+    assert (cluster.world.lease, cluster.world.changes) == (None, [])
+
+
+@virtual
+async def test_claim_that_is_deleted_during_a_drain_prevents_the_eviction() -> None:
+    async def delete_claims(_: str, call: Any) -> Any:
+        facts = await call()
+        return replace(
+            facts, claims=tuple(replace(c, terminating=bool(is_deleted)) for c in facts.claims)
+        )
+
+    cluster = with_deployments(Deployment("shop", "db", 1, volume_node="worker-1"), pace=Pace())
+    plan, session = (
+        plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster)),
+        cluster.session(),
+    )
+    session.workloads, is_deleted = Intercepted(session.workloads, delete_claims), []
+    hook = At("before", "evict", lambda: is_deleted.append(True))
+    ended = await run_plan(cluster, plan, session=session, hook=hook)
+    assert (ended.outcome, changes(cluster, "evict")) == ("paused", [])
+    assert "claim db, which is being deleted" in ended.why

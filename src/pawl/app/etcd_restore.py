@@ -23,8 +23,10 @@ from pawl.app.etcd_data import SnapshotInfo
 from pawl.app.execution import abort_upgrade_run
 from pawl.app.session.apis import MISSING_ETCD
 from pawl.core.adapters.files import write_atomic
+from pawl.core.engine import gate
 from pawl.core.engine.fence import Fence
 from pawl.core.engine.identity import holder_identity, known_dead
+from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.errors import ConfigError, PawlError, Refused, StepFailed, Unreachable
 from pawl.core.model.events import Backup, BackupRecord
 from pawl.core.model.facts.cluster import ClusterState
@@ -280,9 +282,7 @@ async def run(session: Session, prepared: PreparedRestore, report: Report) -> Re
             message = restore_procedure.describe(order)
             try:
                 async with _progress(message, report):
-                    if order is stops[0]:
-                        await _require_control(guard, {s.host for s in stops})
-                    await session.hosts.claim(order.host, guard.epoch)
+                    await _permit(session, guard, state, stops, order)
                     return await _perform(session, prepared, order)
             except (StepFailed, Unreachable) as error:
                 if order.component in WORKER:
@@ -347,12 +347,36 @@ async def roll_back(
     return await run(session, prepared, report)
 
 
-async def _require_control(guard: Fence, hosts: set[str]) -> None:
-    """Check the Lease and every host again before the outage begins, because the upload of the
-    snapshot can take minutes. A restore has no plan or journal, so this replaces the gate."""
-    await guard.check(on_host=True)
-    for error in await guard.claim(hosts):
-        raise error
+async def _permit(
+    session: Session,
+    guard: Fence,
+    state: ClusterState,
+    stops: Sequence[RestoreStep],
+    order: RestoreStep,
+) -> None:
+    """Pass the gate for one step. `stops` are the steps that stop the control plane."""
+    hosts = sorted({s.host for s in stops})
+
+    async def holds_lease() -> Verdict:
+        await guard.check(on_host=True)
+        return HOLDS
+
+    async def is_stopped() -> Verdict:
+        # A reboot starts enabled units, whose caches and Raft logs would predate the restore.
+        current = await session.observer.refresh(state, *hosts, parts=frozenset())
+        for stop in (s for s in stops if s.component in ("etcd", API_SERVER)):
+            host = current.host(stop.host)
+            if host is None or not host.reachable:
+                return Unknown(f"cannot verify that {stop.component} on {stop.host} is stopped.")
+            if host.component(stop.component).up:
+                return Violated(f"{stop.component} on {stop.host} was started again.")
+        return HOLDS
+
+    if order is stops[0]:  # The upload of the snapshot can take minutes.
+        await gate.permit_restore(guard, hosts, [holds_lease])
+    else:
+        conditions = [is_stopped] if order.operation == "activate" else []
+        await gate.permit_restore(guard, [order.host], conditions)
 
 
 async def _replace_data(

@@ -22,6 +22,7 @@ from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import BackupConfig, PolicyConfig, SoakConfig
 from pawl.core.model.version import Minor
+from pawl.core.model.waivers import Waiver
 from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.groups import GroupDriver
 from pawl.core.ports.journal import Journal
@@ -80,6 +81,7 @@ class SimSession(CompatibleCluster):
     `pawl.app.cluster.Cluster`."""
 
     prober = None
+    waivers: tuple[Waiver, ...] = ()
     pack_runners: tuple[PackRunner, ...] = ()
 
     def __init__(

@@ -47,6 +47,7 @@ def simulate_cluster(
     cluster = SimCluster(etcd=0, control_planes=0, workers=0)
     cluster.config = replace(config, policy=replace(config.policy, approvals=()))
     world = cluster.world
+    world.uid = state.uid
     world.has_balancer = config.load_balancer is not None and bool(state.balancer)
     for row in binaries:
         if row.released:

@@ -65,6 +65,7 @@ def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> C
         unread.append(Unread(source="load balancer", why="no answer from its runtime socket"))
     return ClusterState(
         cluster=world.cluster,
+        uid=world.uid,
         taken_at=world.now + clock_offset,
         hosts=tuple(reuse.get(name) or _host(world, name, clock_offset) for name in names),
         members=()

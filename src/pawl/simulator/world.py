@@ -82,6 +82,7 @@ Trigger = Callable[["World"], None]
 @dataclass
 class World:
     cluster: str = "sim"
+    uid: str = ""
     created_at: float = EPOCH
     hosts: dict[str, SimHost] = field(default_factory=dict)
     balancer: dict[str, BalancerEntry] = field(default_factory=dict)

@@ -48,6 +48,12 @@ CHANGES = {
     "publish": ("publish",),
     "retire-machine": ("remove-machine",),
     "delete-node": ("delete-node",),
+    "remove-from-balancer": ("remove-from-balancer",),
+    "run-hook": ("run-hook",),
+    "kubeadm-upgrade": ("kubeadm-upgrade",),
+    "renew-certificates": ("renew-certificates",),
+    "install-add-on": ("install-add-on",),
+    "set-images": ("set-images",),
 }
 """The simulator's records of each destructive effect."""
 SLOW_SECONDS, RETRY_SECONDS = 8.0, 5.0

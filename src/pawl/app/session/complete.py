@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import cached_property
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from pawl.app.session.apis import ApiSession
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
     from pawl.check.scan.api_verdicts import ApiVerdicts
     from pawl.core.model.facts.cluster import ClusterState
     from pawl.core.model.facts.host_config import HostUse
+    from pawl.core.model.waivers import Waiver
     from pawl.core.ports.balancer import Balancer
     from pawl.core.ports.inuse import HostConfigSnapshot
     from pawl.core.ports.observer import Observer
@@ -31,6 +33,12 @@ class Session(ApiSession):
         from pawl.app.factories.balancer import create_load_balancer
 
         return create_load_balancer(self)
+
+    @property
+    def waivers(self) -> tuple[Waiver, ...]:
+        from pawl.app.check.waivers import load_if_exists
+
+        return load_if_exists(Path(self.config.findings.waivers)).by_code
 
     @cached_property
     def measuring(self) -> MetricsWiring:

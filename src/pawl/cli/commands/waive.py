@@ -63,7 +63,7 @@ def waive(
     if output == "table":
         scope = "every subject" if subject == "*" else subject
         print(f"Waived {waiver.code} for {scope} until {waiver.expires} in {path}.")
-        print("Run `pawl plan` again to apply the waiver.")
+        print("Run `pawl plan` again to apply the waiver, or `pawl run` to resume a rollback.")
     else:
         print(document({"file": str(path), **msgspec.to_builtins(waiver)}, output).rstrip())
     return 0

@@ -12,6 +12,7 @@ from typing import Protocol
 
 from pawl.core.engine.lease_watch import LeaseWatch
 from pawl.core.model.settings.config import Config
+from pawl.core.model.waivers import Waiver
 from pawl.core.ports.add_ons import AddOns
 from pawl.core.ports.artifacts import Artifacts
 from pawl.core.ports.balancer import Balancer
@@ -37,6 +38,11 @@ class ClusterPorts(Protocol):
     @property
     def path(self) -> Path:
         """Return the path of the configuration file, which is the base for its relative paths."""
+        ...
+
+    @property
+    def waivers(self) -> tuple[Waiver, ...]:
+        """Return the waivers of finding codes in the operator's waiver file."""
         ...
 
     @property

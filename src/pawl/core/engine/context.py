@@ -19,12 +19,15 @@ from pawl.core.decision import dead_workers
 from pawl.core.drain.state.shared_state import DrainState
 from pawl.core.engine.application_monitor import ApplicationMonitor
 from pawl.core.engine.run_scope import RunScope
+from pawl.core.model import waivers
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.actions.action import Action
-from pawl.core.model.errors import CheckExpired, StepFailed, Unreachable
+from pawl.core.model.dates import iso_date
+from pawl.core.model.errors import CheckExpired, ConfigError, StepFailed, Unreachable
 from pawl.core.model.events import AnyEvent, Milestone, Paused, Quarantined
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.markers import OWNER_PREFIX
+from pawl.core.model.findings import Finding
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.plan import Step
 from pawl.core.model.run_state import RunState
@@ -246,6 +249,25 @@ class Context:
     def is_reverting(self) -> bool:
         """Return whether the run is a rollback or is being aborted."""
         return self.plan.is_rollback or bool(self._record.view().aborted)
+
+    def accepts(self, found: Finding) -> bool:
+        """Return whether a blocker is waived. Raises `StepFailed` if the waiver file is invalid.
+
+        A rollback must not have to wait for a new plan, so it also uses the current waiver file,
+        and journals each waiver that it uses.
+        """
+        is_planned = self.plan.accepts(found.code, found.subject, found.uid)
+        if is_planned or not self.plan.is_rollback:
+            return is_planned
+        try:
+            (found,), *_ = waivers.mark(
+                [found], self.ports.waivers, iso_date(self.ports.clock.now())
+            )
+        except ConfigError as error:
+            raise StepFailed(str(error)) from error
+        if found.waived:
+            self.reach(f"{found.code} {found.subject}", found.waived)
+        return bool(found.waived)
 
     def pods_moved(self) -> int:
         """Return how many pods this step has moved, over all its attempts."""

@@ -10,14 +10,18 @@ gate, and the block contains only the action.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 
+import anyio
+
 from pawl.core.engine.context import Context, Interrupted
-from pawl.core.model.conditions import HOLDS, Holds, Unknown, Verdict, Violated
+from pawl.core.engine.fence import Fence
+from pawl.core.model.conditions import Holds, Unknown, Verdict, Violated
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.ports.groups import Gate
+from pawl.core.preflight.drift import same_cluster
 
 Check = Callable[[], Awaitable[Verdict]]
 """Reads the current data for one condition. If it raises `Unreachable`, the result is unknown."""
@@ -63,19 +67,44 @@ async def destructive(
     if (host := ctx.state.host(target)) and not host.ssh:
         on_host = False
     async with ctx.effect(name, target, on_host=on_host) as epoch:
-        limit = MAX_CHECK_SECONDS
-        while True:
-            began = ctx.now()
+        for _ in _passes():
+            if isinstance(_same_cluster(ctx), Unknown):
+                await ctx.observe_all()
             await require(ctx, *conditions[:-1])
             uptime = await ctx.ports.hosts.uptime(timed_by) if timed_by else None
             await require(ctx, *conditions[-1:])
             enforce(ctx, _same_cluster(ctx))
             if not on_host:
                 await ctx.fence.check(on_host=False)
-            if (seconds := ctx.now() - began) <= limit:
-                break
-            limit = 2 * seconds
         yield Permit(epoch, uptime)
+
+
+async def permit_restore(fence: Fence, hosts: Sequence[str], conditions: Sequence[Check]) -> None:
+    """Check the conditions of one command of an etcd restore, which has no plan or journal. The
+    API may be down, so each of the `hosts` must accept the fencing token.
+
+    Raises:
+        StepFailed: A condition does not hold.
+        Unreachable: A host does not respond.
+        Fenced: Another pawl process has taken over.
+    """
+    for _ in _passes():
+        for check in conditions:
+            if not isinstance(verdict := await check(), Holds):
+                raise StepFailed(verdict.reason)
+        for error in await fence.claim(hosts):
+            raise error
+
+
+def _passes() -> Iterator[None]:
+    """Yield once for each pass over an action's checks (see `MAX_CHECK_SECONDS`)."""
+    limit = MAX_CHECK_SECONDS
+    while True:
+        began = anyio.current_time()
+        yield
+        if (seconds := anyio.current_time() - began) <= limit:
+            return
+        limit = 2 * seconds
 
 
 @asynccontextmanager
@@ -117,12 +146,4 @@ def enforce(ctx: Context, verdict: Verdict) -> None:
 
 
 def _same_cluster(ctx: Context) -> Verdict:
-    """Check that the observed etcd members, if any, belong to the plan's cluster. An abort is
-    exempt, because it can follow a restore, which changes every member ID."""
-    planned, found = set(ctx.plan.source.members.values()), {m.member_id for m in ctx.state.members}
-    if planned and found and planned.isdisjoint(found) and not ctx.view().aborted:
-        return Violated(
-            "etcd has none of the plan's member IDs, so it was restored or belongs to another "
-            "cluster. Check `pawl status`, then create a new plan."
-        )
-    return HOLDS
+    return same_cluster(ctx.plan.source, ctx.state, may_be_restored=bool(ctx.view().aborted))

@@ -42,12 +42,14 @@ from pawl.core.engine.state_cache import StateCache
 from pawl.core.engine.step_runner import RECOVERY_STEP, StepRunner
 from pawl.core.engine.worker_skips import WorkerSkips
 from pawl.core.model import replay, run_state
+from pawl.core.model.conditions import Violated
 from pawl.core.model.errors import JournalLost, PawlError, Refused
 from pawl.core.model.events import RunEnded, RunStarted, StepDone, Waiting
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState
 from pawl.core.ports.lock import LocalLock, LockRecord
+from pawl.core.preflight.drift import same_cluster
 
 T = TypeVar("T")
 TICK_SECONDS = 1.0
@@ -147,6 +149,9 @@ class Runner:
     async def _acquire(
         self, state: ClusterState, journal_epoch: int, previous: LockRecord
     ) -> list[PawlError]:
+        identity = same_cluster(self._plan.source, state, may_be_restored=True)
+        if isinstance(identity, Violated):
+            raise Refused([identity.reason])
         epochs = {h.name: h.epoch for h in state.hosts if h.reachable}
         lease_only = not any(h.ssh for h in state.hosts)
         return await self._fence.acquire(

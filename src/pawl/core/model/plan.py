@@ -181,6 +181,8 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
     taken_at: float
     fingerprint: str
     versions: dict[str, tuple[str, ...]]
+    uid: str | msgspec.UnsetType = msgspec.UNSET
+    """The UID of the kube-system namespace, if pawl is permitted to read it."""
     members: dict[str, str] = {}
     """The etcd member IDs by host. They must not change during the upgrade, unless a member is
     rebuilt."""

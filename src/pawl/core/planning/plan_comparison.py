@@ -65,6 +65,7 @@ def _comparable(plan: Plan) -> Plan:
         taken_at=0.0,
         fingerprint="",
         versions=plan.source.versions,
+        uid=plan.source.uid,
         members=plan.source.members,
         disks=plan.source.disks,
     )

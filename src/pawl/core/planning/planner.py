@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 import msgspec
+from msgspec import UNSET
 
 from pawl.core.model import waivers as waiver_model
 from pawl.core.model.actions import PointOfNoReturn, Preflight, VerifyUpgrade
@@ -384,6 +385,7 @@ def source_of(state: ClusterState) -> Source:
         taken_at=state.taken_at,
         fingerprint=fingerprint(state),
         versions=running(state),
+        uid=state.uid or UNSET,
         members={m.host: m.member_id for m in state.members},
         disks={h.name: h.etcd_data for h in state.hosts if h.etcd_data},
         leaders=leaders(state),

@@ -11,9 +11,10 @@ import re
 from collections.abc import Sequence
 
 from pawl.core.model.actions.action import Action, ComponentAction
+from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState, Unread
-from pawl.core.model.plan import Plan, Step
+from pawl.core.model.plan import Plan, Source, Step
 from pawl.core.model.version import Version
 
 
@@ -24,6 +25,33 @@ def is_still_applied(action: Action, state: ClusterState) -> bool:
     is always True for steps that change no version.
     """
     return not isinstance(action, ComponentAction) or action.is_at_target(state) is not False
+
+
+def same_cluster(source: Source, state: ClusterState, *, may_be_restored: bool) -> Verdict:
+    """Check that the observed cluster is the one that a plan was made for.
+
+    The UID of the kube-system namespace identifies a cluster. While the API is down, an etcd member
+    ID or data disk does. A snapshot restore changes both of those, and keeps the UID.
+    """
+    if source.uid and state.uid and source.uid != state.uid:
+        return Violated(
+            f"the plan was made for another cluster: its kube-system UID is {source.uid}, but this "
+            f"cluster's is {state.uid}. Check the kubeconfig in pawl.yaml, or create a new plan."
+        )
+    planned, found = set(source.members.values()), {m.member_id for m in state.members}
+    if planned and found and planned.isdisjoint(found) and not may_be_restored:
+        return Violated(
+            "etcd has none of the plan's member IDs, so it was restored or belongs to another "
+            "cluster. Check `pawl status`, then create a new plan."
+        )
+    is_identified = state.uid if source.uid else found or not planned
+    disks = ((h := state.host(name)) and h.etcd_data == d for name, d in source.disks.items())
+    if is_identified or planned & found or any(disks):
+        return HOLDS
+    return Unknown(
+        "cannot identify the cluster, because neither the kube-system namespace nor etcd's member "
+        "list could be read. Check `pawl status`."
+    )
 
 
 def detect_drift(plan: Plan, pending: Sequence[Step], state: ClusterState) -> str | None:

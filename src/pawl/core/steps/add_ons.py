@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
+
+from pawl.core.engine import gate
 from pawl.core.engine.context import Context
 from pawl.core.model.actions import InstallAddOn, SetAddOnImages, UpgradeAddOns
 from pawl.core.model.binaries import HostComponent
+from pawl.core.model.conditions import HOLDS, Verdict, Violated
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.events import ProxyRolloutStalled
 from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS, name_of, release_of
@@ -37,9 +41,10 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
     managed = {
         a.workload: KUBEADM_ADD_ONS[a.workload] for a in found if a and not a.externally_managed
     }
-    for name in managed.values():
-        async with ctx.effect("kubeadm-upgrade", f"{host} {name} {version}") as epoch:
-            await kubeadm.upgrade(host, name, release, epoch)
+    for workload, name in managed.items():
+        target, conditions = f"{host} {name} {version}", [partial(_is_managed, ctx, workload)]
+        async with gate.destructive(ctx, "kubeadm-upgrade", target, conditions) as permit:
+            await kubeadm.upgrade(host, name, release, permit.epoch)
     note = "".join([await _wait_for_rollout(ctx, workload) for workload in reversed(managed)])
     if not managed:
         return "this cluster no longer has a kube-proxy or CoreDNS that kubeadm manages."
@@ -51,7 +56,7 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
 async def set_add_on_images(action: SetAddOnImages, ctx: Context) -> str:
     workload = action.workload
     if (await _read(ctx, workload)).images != action.images:
-        async with ctx.effect("set-images", workload, on_host=False):
+        async with gate.destructive(ctx, "set-images", workload, (), on_host=False):
             await ctx.ports.add_ons.set_images(workload, action.images)
     await _wait_for_rollout(ctx, workload)
     return f"{name_of(workload)} runs {', '.join(image for _, image in action.images)} everywhere."
@@ -72,11 +77,6 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
     running = release_of(await _read(ctx, workload))
     if running in action.later:  # The journal was lost.
         return f"{name} already runs {running}."
-    if running not in (action.old, action.new):
-        raise StepFailed(
-            f"{name} runs {running or 'an image without a version'}, but the plan changes it from "
-            f"{action.old} to {action.new}. It was changed outside pawl. Create a new plan."
-        )
     if running == action.old and not action.is_rollback:
         await _wait_for_rollout(ctx, workload)
         for version in (action.old, action.new):
@@ -84,7 +84,8 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
             await ctx.ports.add_ons.install(settings, version, dry_run=True)
         ctx.safe_point()
     ctx.waiting(f"the command that installs {name} {action.new} is running.")
-    async with ctx.effect("install-add-on", f"{workload} {action.new}", on_host=False):
+    target, conditions = f"{workload} {action.new}", [partial(_can_install, action, ctx)]
+    async with gate.destructive(ctx, "install-add-on", target, conditions, on_host=False):
         await ctx.ports.add_ons.install(settings, action.new)
     if action.instances:
         await _wait_for_instances(action, ctx)
@@ -96,6 +97,30 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
     await _wait_for_rollout(ctx, workload)
     await require_pod_network(ctx)
     return f"{name} runs {action.new} everywhere."
+
+
+async def _is_managed(ctx: Context, workload: str) -> Verdict:
+    """Check that an add-on still exists, and that no other tool has taken it over from kubeadm."""
+    found = await ctx.ports.add_ons.read(workload)
+    is_managed = found is not None and not found.externally_managed
+    return HOLDS if is_managed else Violated(f"kubeadm no longer manages {workload}.")
+
+
+async def _can_install(action: InstallAddOn, ctx: Context) -> Verdict:
+    """Check that an add-on runs a planned version, and is healthy if its upgrade has not begun."""
+    found = await _read(ctx, action.workload)
+    running = release_of(found)
+    if running not in (action.old, action.new):
+        return Violated(
+            f"{name_of(action.workload)} runs {running or 'an image without a version'}, but the "
+            f"plan changes it from {action.old} to {action.new}. It was changed outside pawl. "
+            "Create a new plan.",
+            "fail",
+        )
+    if running == action.new or action.is_rollback or not ctx.timeouts.daemonsets_ready:
+        return HOLDS
+    is_healthy = found.is_rolled_out(len(ctx.exclusion().dead_nodes))
+    return HOLDS if is_healthy else Violated(found.rolling)
 
 
 def _approved_settings(action: InstallAddOn, ctx: Context) -> AddOnConfig:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pawl.core.engine import gate
 from pawl.core.engine.context import Context
 from pawl.core.model.actions import RenewCertificates
 from pawl.core.model.errors import StepFailed
@@ -13,6 +14,6 @@ async def renew_certificates(action: RenewCertificates, ctx: Context) -> str:
     kubeadm = ctx.ports.kubeadm
     if kubeadm is None:
         raise StepFailed("`layout.kind` is no longer kubeadm. Create a new plan with `pawl plan`.")
-    async with ctx.effect("renew-certificates", action.host) as epoch:
-        await kubeadm.renew(action.host, epoch)
+    async with gate.destructive(ctx, "renew-certificates", action.host, ()) as permit:
+        await kubeadm.renew(action.host, permit.epoch)
     return f"renewed the certificates of {action.host}; each component loads them when it restarts."

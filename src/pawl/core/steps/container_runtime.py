@@ -18,6 +18,7 @@ from pawl.core.model.errors import ArtifactError, StepFailed, Temporary
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.steps import component, staging, static_pods
+from pawl.core.steps.control_plane_checks import API_SERVER, SERVING
 from pawl.core.steps.reachability import wait_for_host
 from pawl.core.steps.startup_failure import StartFailed
 
@@ -80,8 +81,11 @@ async def rollback(
     containerd = _upgrade(ctx, change)
     async with containerd.rollback(cause):
         ctx.reach(VERIFIED, "")
-        await static_pods.leave_service(ctx, change.host, components)
-        await static_pods.stop_pods(ctx, change.host, components)
+        # The API server was drained before the upgrade, but a reboot can revert that.
+        entry = (await ctx.observe(parts=SERVING)).balancer_member(change.host)
+        leaving = [c for c in components if c != API_SERVER or (entry and entry.admin == "ready")]
+        await static_pods.leave_service(ctx, change.host, leaving)
+        await static_pods.stop_pods(ctx, change.host, components, has_failed=True)
         await _stop_kubelet(ctx, change.host)
         await containerd.restart_previous()
         yield

@@ -79,15 +79,30 @@ def _keeps_quorum(host: str, state: ClusterState) -> Verdict:
 async def _is_dispensable(ctx: Context, host: str, components: Collection[str]) -> Verdict:
     """Check that a component that failed to start has not since become essential.
 
-    pawl has already observed the failure, which can also make the other sources unreadable. Only
-    evidence of a recovery therefore prevents the rollback.
+    Its failure can make etcd and the API unreadable, so it is sufficient that the host reports the
+    component as stopped or crashing. The load balancer is not needed.
     """
-    state = await ctx.observe(parts=frozenset(p for name in components for p in _PARTS[name]))
+    state = await ctx.observe(
+        host, parts=frozenset({"etcd", "api"} if API_SERVER in components else {"etcd"})
+    )
     member, ready = state.member(host), [a.host for a in state.api_servers if a.ready]
-    if "etcd" in components and member and member.healthy and _is_needed(host, state):
-        return Violated(f"etcd member {host} has recovered, and the quorum depends on it.")
-    if API_SERVER in components and ready == [host] and len(state.api_servers) > 1:
-        return Violated(f"API server {host} has recovered, and no other API server is ready.")
+
+    def may_work(component: str) -> bool:
+        found, it = state.host(host), state.installed(host, component)
+        return not (found and found.reachable) or (it.state == "up" and not it.restarts)
+
+    if "etcd" in components and len(ctx.plan.source.members) > 2:
+        if member and member.healthy and _is_needed(host, state):
+            return Violated(f"etcd member {host} has recovered, and the quorum depends on it.")
+        # Members that respond and are all unhealthy have no quorum that the stop could break.
+        has_no_quorum = member and member.version and not quorum.healthy_others(state, host)
+        if may_work("etcd") and (not member or _is_needed(host, state)) and not has_no_quorum:
+            return Unknown(f"etcd member {host} is running, and the quorum may depend on it.")
+    if API_SERVER in components and len(state.api_servers) != 1:
+        if ready == [host]:
+            return Violated(f"API server {host} has recovered, and no other API server is ready.")
+        if may_work(API_SERVER) and not ready and not any(a.version for a in state.api_servers):
+            return Unknown(f"no API server responds, so {host} may be the only one that is ready.")
     return HOLDS
 
 

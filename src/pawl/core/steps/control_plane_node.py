@@ -74,7 +74,7 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
     except WaitTimeout as cause:
         async with kubelet.rollback(cause):
             await _stage_images(ctx, action)
-            await static_pods.stop_pods(ctx, host, pods)
+            await static_pods.stop_pods(ctx, host, pods, has_failed=True)
             await _write_manifests(ctx, action, old)
             await kubelet.restart_previous()
             await static_pods.start_pods(ctx, host, pods)

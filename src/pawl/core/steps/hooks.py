@@ -14,7 +14,7 @@ from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import MaintainNode, ReplaceMachine, UpgradeNode
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.settings.hooks import HookConfig, HookPoint
-from pawl.core.steps.node_checks import is_drained
+from pawl.core.steps.node_checks import DRAINED, OUTDATED, is_drained
 
 HookedAction = UpgradeNode | MaintainNode | ReplaceMachine
 RETRY_SECONDS = 10.0
@@ -38,8 +38,6 @@ async def run(ctx: Context, action: HookedAction, when: HookPoint) -> None:
                 f"the hook {hook.name} in pawl.yaml differs from the approved one. Restore it and "
                 "run `pawl run`, or run `pawl runs abort` and create a new plan."
             )
-        if when == "after_drain":
-            await gate.require(ctx, partial(is_drained, ctx, action))
         if failure := await _run_with_retries(ctx, action, hook):
             why = f"{failure} Fix the cause, then run `pawl run`."
             ctx.pause(why, by="pawl")
@@ -53,14 +51,19 @@ async def _run_with_retries(ctx: Context, action: HookedAction, hook: HookConfig
     host, subject = action.on(ctx.state), f"The hook {hook.name} for {action.node or action.host}"
     variables = _variables(ctx, action, hook)
     deadline = ctx.now() + hook.timeout
+    conditions = [partial(is_drained, ctx, action)] if hook.when == "after_drain" else []
     while True:
         can_retry = hook.retry
         try:
             target, on_host = f"{hook.name} {host}", hook.run_on == "host"
-            async with ctx.effect("run-hook", target, on_host=on_host) as epoch:
+            async with gate.destructive(
+                ctx, "run-hook", target, conditions, on_host=on_host
+            ) as permit:
                 timeout = max(1.0, deadline - ctx.now())
-                failure = await ctx.ports.hooks.run(hook, host, variables, timeout, epoch)
+                failure = await ctx.ports.hooks.run(hook, host, variables, timeout, permit.epoch)
         except (Temporary, Unreachable) as error:
+            if conditions and ctx.milestone(DRAINED) == OUTDATED:
+                raise  # The next attempt of the step drains the node again.
             failure, can_retry = f"did not complete: {str(error).rstrip('.')}", True
         if failure is None:
             return None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from pawl.core.drain.execution.move_checks import is_deletion_waived
+from pawl.core.drain.execution.move_checks import is_deletion_waived, unread_workloads
 from pawl.core.drain.execution.node_markers import observe_nodes, pause_if_repeated
 from pawl.core.drain.planning.local_data import local_data_obstacles
 from pawl.core.engine.context import Context
@@ -69,6 +69,12 @@ async def is_drained(ctx: Context, action: NodeAction | ReplaceMachine) -> Verdi
     return Violated(f"node {node.name} was uncordoned after its drain.")
 
 
+async def is_registered(ctx: Context, name: str) -> Verdict:
+    """Check that the API lists the node."""
+    node = (await observe_nodes(ctx)).node(name)
+    return HOLDS if node else Unknown(f"the API does not list node {name}.")
+
+
 async def has_no_pods(ctx: Context, name: str) -> Verdict:
     """Check that a node that cannot be drained has no pods, because they may still be running.
 
@@ -117,14 +123,14 @@ async def has_no_local_data(ctx: Context, node: str) -> Verdict:
         facts = await ctx.ports.workloads.read_volumes()
     except (StepFailed, Unreachable) as error:
         kinds = ("PersistentVolume", "PersistentVolumeClaim")
-        if any(ctx.plan.accepts("PAWL-W000", f"workloads of {kind}") for kind in kinds):
+        if any(ctx.accepts(unread_workloads(kind, str(error))) for kind in kinds):
             return HOLDS
         return Unknown(f"the volumes on {node} could not be read: {error}")
     if any(v.local and not v.node_terms for v in facts.volumes):
         workloads = await ctx.workloads()  # Without all pods, a volume can be on any node.
         facts = replace(facts, pods=() if workloads.gaps else workloads.pods)
     for found in local_data_obstacles(facts, [node]):
-        if not ctx.plan.accepts(found.code, found.subject, found.uid):
+        if not ctx.accepts(found):
             why = (
                 f"{found.code} {found.subject} {found.message} Move the data and delete the "
                 "volume, then run `pawl run`. To keep the node, run `pawl runs abort`."

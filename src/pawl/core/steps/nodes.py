@@ -44,7 +44,7 @@ from pawl.core.steps.cordons import (
     uncordon,
 )
 from pawl.core.steps.executors import performs
-from pawl.core.steps.node_checks import DRAINED, OUTDATED, is_drained
+from pawl.core.steps.node_checks import DRAINED, OUTDATED, is_drained, is_registered
 from pawl.core.steps.pod_network import require_pod_network
 from pawl.core.steps.reachability import wait_for_host
 
@@ -203,9 +203,12 @@ async def run_kubeadm(ctx: Context, host: str, action: UpgradeNode) -> None:
         return
     release = component.approved_release(ctx, host, "kubelet", action.target)
     target = f"{host} {action.kubeadm} {action.target}"
-    async with ctx.effect("kubeadm-upgrade", target) as epoch:
+    registered = partial(is_registered, ctx, action.node)
+    async with gate.destructive(
+        ctx, "kubeadm-upgrade", target, [registered], on_host=False
+    ) as permit:
         await ctx.ports.kube.set_kubeadm_version(action.target)
-        await kubeadm.upgrade(host, action.kubeadm, release, epoch)
+        await kubeadm.upgrade(host, action.kubeadm, release, permit.epoch)
     if has_obsolete_master_taint(ctx.state.node(action.node), action.target):
         async with ctx.effect("remove-master-taint", action.node, on_host=False):
             await ctx.ports.kube.untaint(action.node, MASTER_TAINT)

@@ -101,19 +101,21 @@ async def prepare_stacked_stop(
                 raise
 
 
-async def stop_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
+async def stop_pods(
+    ctx: Context, host: str, pods: Collection[str], *, has_failed: bool = False
+) -> None:
     """Stop the running static pods in order: controllers, API server, etcd.
 
     The order matters, as seen in the lab. If etcd stops first, writes fail during the API server's
     shutdown delay (3 to 5 each time). If only the API server is stopped, the new kubelet takes half
-    a minute to replace the etcd pod.
+    a minute to replace the etcd pod. `has_failed` selects the conditions of an automatic rollback.
     """
 
     async def stop_pod(name: str) -> None:
         it = (await wait_for_host(ctx, host)).component(name)
         if it.state in ("down", "failed"):
             return
-        await stop(ctx, host, name, it.version)
+        await stop(ctx, host, name, it.version, has_failed=has_failed)
         if name in CONTROLLERS:
             await controllers.release_lease(ctx, name, host)
 

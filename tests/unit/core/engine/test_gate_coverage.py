@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from pawl.core.ports import balancer, etcd, groups, hosts, kube
+from pawl.core.ports import add_ons, balancer, etcd, groups, hooks, hosts, kube
 from support.paths import ROOT
 from support.sim.gate_sweep import CHANGES
 
@@ -39,7 +39,10 @@ PORTS = {
         "revision connected_peers move_leader snapshot test_restore copy_snapshot snapshot_exists "
         "discard hashes downgrade",
     ),
-    "balancer": (balancer.Balancer, "drain", "members connection_count enable add remove"),
+    "balancer": (balancer.Balancer, "drain remove", "members connection_count enable add"),
+    "hooks": (hooks.Hooks, "run", ""),
+    "add_ons": (add_ons.AddOns, "install set_images", "read"),
+    "kubeadm": (hosts.Kubeadm, "upgrade renew", "list_images pull_image"),
     "driver": (
         groups.GroupDriver,
         "publish retire stop",
@@ -58,7 +61,9 @@ def ungated(node: ast.AST) -> Iterator[str]:
         return
     if isinstance(node, ast.AsyncFunctionDef) and ": Gate" in ast.unparse(node.args):
         return
-    if isinstance(node, ast.Attribute):
+    if isinstance(node, ast.Call) and "dry_run=True" in map(ast.unparse, node.keywords):
+        return
+    if isinstance(node, ast.Attribute) and getattr(node.value, "id", "") != "hooks":  # a module
         owner = node.value
         port = getattr(owner, "attr", getattr(owner, "id", "")).lstrip("_")
         port = "driver" if isinstance(owner, ast.Subscript) else port

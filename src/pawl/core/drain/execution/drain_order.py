@@ -94,6 +94,8 @@ class DrainOrder:
     ) -> None:
         self._plan, self.workloads, self.databases = plan, workloads, databases
         self.blockers, self.gaps = blockers, gaps
+        self.claims: dict[str, set[str]] = {}
+        """The existing claims ("namespace/name") of each pod on the node, by the pod's UID."""
 
     def of(self, pod: Pod) -> WorkloadDrain:
         """Return the drain settings of the pod's workload.
@@ -149,7 +151,11 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
         for o in move_plan.obstacles
         if o.severity is Severity.BLOCKER and o.code not in AWAITED_CODES
     ]
-    return DrainOrder(ctx.plan, drains, databases, blockers)
+    order = DrainOrder(ctx.plan, drains, databases, blockers)
+    existing = {c.key for c in facts.claims if not c.terminating}
+    for pod in (p for p in facts.pods if p.node == node):
+        order.claims[pod.uid] = existing & {f"{pod.namespace}/{name}" for name in pod.claims}
+    return order
 
 
 async def _read_workloads(

@@ -325,6 +325,15 @@ def _claims(
             severity=Severity.BLOCKER if any(p.ready for p in moving) else Severity.WARNING,
         )
     for claim in claims_of(controller, moving, constraints):
+        is_used = any(claim.name in p.claims and not p.terminating for p in moving)
+        if claim.terminating and is_used and not claim.ephemeral:
+            yield Obstacle(
+                code="PAWL-W106",
+                workload=controller.key,
+                message=f"uses the claim {claim.name}, which is being deleted. An eviction "
+                "completes that deletion, which can delete the volume.",
+                remedy="Copy the data, then delete the pod and create the claim again.",
+            )
         volume = constraints.volumes.get(claim.volume)
         if constraints.in_place and volume and volume.local and not volume.node_terms:
             yield Obstacle(

@@ -110,6 +110,7 @@ def claim(item: o.ClaimPart) -> Claim:
         modes=item.spec.access_modes or (),
         storage_class=item.spec.storage_class_name or "",
         ephemeral=owner is not None and owner.kind == PARENT_POD,
+        terminating=item.metadata.deleted is not None,
     )
 
 

@@ -407,11 +407,12 @@ class ClusterState(Fact, frozen=True, kw_only=True):
 
     `complete` is false if any source could not be read. `unmanaged_nodes` lists the Windows and
     virtual nodes, which do not appear in any other field. Without `etcd_access`, pawl has no etcd
-    credentials, and `members` is empty.
+    credentials, and `members` is empty. `uid` is the last known UID of the kube-system namespace.
     """
 
     cluster: str
     taken_at: float
+    uid: str = ""
     hosts: tuple[Host, ...] = ()
     etcd_access: bool = True
     members: tuple[EtcdMember, ...] = ()

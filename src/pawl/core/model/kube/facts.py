@@ -308,6 +308,8 @@ class Claim(Namespaced, frozen=True, kw_only=True):
     storage_class: str = ""
     ephemeral: bool = False
     """Whether the claim is deleted with its pod (a generic ephemeral volume)."""
+    terminating: bool = False
+    """Whether the claim was deleted, and remains only while a pod uses it."""
 
 
 class Volume(FrozenStruct, frozen=True, kw_only=True):

@@ -17,6 +17,7 @@ from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.facts.groups import Replacement
 from pawl.core.model.plural import counted
+from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.watch import WatchedVolume, WatchEvent
 from pawl.core.steps import api_server, etcd_health, nodes
 from pawl.core.steps.controllers import release_lease
@@ -205,8 +206,19 @@ async def remove_leftovers(ctx: Context, control: GroupControl, node: str, backe
     if balancer is None or not backend:
         return
     if any(b.name == backend and b.host not in hosts for b in await balancer.members()):
-        async with ctx.effect("remove-from-balancer", backend, on_host=False) as epoch:
-            await balancer.remove(backend, epoch)
+        unused = partial(_is_backend_unused, control, balancer, backend)
+        async with gate.destructive(
+            ctx, "remove-from-balancer", backend, [unused], on_host=False
+        ) as permit:
+            await balancer.remove(backend, permit.epoch)
+
+
+async def _is_backend_unused(control: GroupControl, balancer: Balancer, backend: str) -> Verdict:
+    """Check that no active machine of the group uses a load balancer backend."""
+    hosts = {b.host for b in await balancer.members() if b.name == backend}
+    if any(m.name in hosts for m in (await control.describe()).active):
+        return Violated(f"a machine uses the load balancer backend {backend} again.")
+    return HOLDS
 
 
 async def _delete_node(ctx: Context, name: str, *conditions: gate.Check) -> None:
