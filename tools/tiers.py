@@ -62,6 +62,18 @@ def _kubeadm_upgrade(source: str, target: str, artifacts: str = "cluster") -> di
     return {name: tier}
 
 
+def _kubeadm_rollback(old: str, new: str) -> dict[str, Tier]:
+    name = f"rollback-{old}-{new}"
+    test = "tests/lab/test_kubeadm_rollback.py::test_completed_upgrade_is_rolled_back_without_loss"
+    tier = Tier(
+        f"A completed kubeadm upgrade to {new} is rolled back to {old}, and repeated",
+        exclusive_labs=(Suite(name, (f"{test}[{old}-{new}]",)),),
+        artifacts="cluster",
+        newest=False,
+    )
+    return {name: tier}
+
+
 def _campaign(seeds: tuple[int, ...], *other_tests: str) -> dict[str, Tier]:
     """Return the shard for the seeds of the fault campaign that share one lab."""
     name = f"campaign-{min(seeds)}-{max(seeds)}"
@@ -109,6 +121,8 @@ SHARDS = {
     **_kubeadm_upgrade("1.30", "1.31"),
     **_kubeadm_upgrade("1.31", "1.34"),
     **_kubeadm_upgrade("1.36", "1.37", artifacts="lab"),
+    **_kubeadm_rollback("1.30", "1.31"),
+    **_kubeadm_rollback("1.33", "1.34"),
     "immutable": Tier(
         "A killed upgrade from 1.30 to 1.31 that replaces every machine, without SSH",
         exclusive_labs=_labs("immutable"),

@@ -11,6 +11,7 @@ import sys
 from pathlib import Path
 
 import anyio
+import msgspec
 import pytest
 
 from pawl.app.demo import create
@@ -127,6 +128,17 @@ def test_bad_release_scenario_ends_on_the_previous_version(tmp_path: Path) -> No
     assert "failed: " in demo(tmp_path, "bad-release")
     assert versions(tmp_path) == ({OLD}, {OLD})
     assert f"# demo: rollback to Kubernetes {OLD}\n" in pawl(tmp_path, "report", code=3)
+
+
+@pytest.mark.full
+def test_rollback_scenario_repairs_an_application_after_finalization(tmp_path: Path) -> None:
+    paused, _, rollback = demo(tmp_path, "rollback").partition("$ pawl rollback --yes")
+    assert "shop/Deployment/orders" in paused.partition("health check failed")[2]
+    assert "emulates 1.36 again" in rollback
+    assert versions(tmp_path) == ({OLD}, {OLD})
+    saved = msgspec.msgpack.decode((tmp_path / ".pawl/demo/simulator.msgpack").read_bytes())
+    orders = [pod for pod in saved["pods"]["pods"].values() if "orders" in pod["name"]]
+    assert [pod["ready_at"] <= saved["now"] for pod in orders] == [True, True]
 
 
 def test_maintenance_is_not_mistaken_for_the_upgrade_before_it(sandbox: Path) -> None:

@@ -48,6 +48,7 @@ class DemoCluster:
         kill_after_stop: A "host/component". The pawl process that stops it is killed.
         strict_pdb: Whether to add a workload whose PodDisruptionBudget allows no eviction.
         single_pod: Whether to add a StatefulSet with one pod, which cannot move without downtime.
+        breaks_on: If set, adds an application that crashes on this minor version.
     """
 
     kubernetes: str
@@ -56,6 +57,7 @@ class DemoCluster:
     kill_after_stop: str = ""
     strict_pdb: bool = False
     single_pod: bool = False
+    breaks_on: str = ""
 
 
 def create(directory: Path, cluster: DemoCluster, *, speed: float) -> None:
@@ -123,7 +125,11 @@ def _build(spec: DemoCluster) -> SimCluster:
         world.pods.deployments.append(
             Deployment(namespace="shop", name="redis", replicas=1, kind="StatefulSet", service=True)
         )
-    if spec.strict_pdb or spec.single_pod:
+    if spec.breaks_on:
+        world.pods.deployments.append(
+            Deployment(namespace="shop", name="orders", replicas=2, breaks_on=spec.breaks_on)
+        )
+    if spec.strict_pdb or spec.single_pod or spec.breaks_on:
         world.settle()
         for pod in world.pods.pods.values():
             pod.ready_at = world.now

@@ -23,7 +23,7 @@ from pawl.core.adapters.config.find import VARIABLE
 from pawl.core.model.errors import ConfigError, PawlError
 from pawl.output import terminal
 
-Scenario = Literal["upgrade", "crash", "bad-release", "blocked-drain", "sandbox"]
+Scenario = Literal["upgrade", "rollback", "crash", "bad-release", "blocked-drain", "sandbox"]
 OLD, NEW, ETCD = "1.36.8", "1.37.2", "3.7.5"
 """The versions in the demo. The release data must include the release notes of `NEW`."""
 TARGET = ("--to", NEW)
@@ -91,6 +91,19 @@ def _upgrade(show: Presenter) -> None:
     )
 
 
+def _rollback(show: Presenter) -> None:
+    show.explain("shop/orders works while the API servers emulate 1.36, and crashes on 1.37.")
+    show.pawl("upgrade", *TARGET, "--yes", expect=exit_codes.FINDINGS)
+    show.explain(
+        "The application broke after finalization, so pawl paused before the first worker. The "
+        "rollback needs no etcd restore: the API stays available, and all writes are kept."
+    )
+    show.pawl("rollback", "--yes")
+    show.explain("Every component runs the previous version, and shop/orders has recovered.")
+    show.pawl("status")
+    show.suggest(("pawl runs", "the upgrade and its rollback"), ("pawl report", "the full report"))
+
+
 def _crash(show: Presenter) -> None:
     show.explain("This run is killed with SIGKILL, right after it stops the API server on cp-2.")
     show.pawl("upgrade", *TARGET, "--yes", expect=-signal.SIGKILL)
@@ -137,6 +150,7 @@ def _sandbox(show: Presenter) -> None:
 
 SCENARIOS: dict[Scenario, tuple[Callable[[Presenter], None], DemoCluster]] = {
     "upgrade": (_upgrade, DemoCluster(kubernetes=OLD, etcd=ETCD, single_pod=True)),
+    "rollback": (_rollback, DemoCluster(kubernetes=OLD, etcd=ETCD, breaks_on="1.37")),
     "crash": (
         _crash,
         DemoCluster(kubernetes=OLD, etcd=ETCD, kill_after_stop="cp-2/kube-apiserver"),
@@ -165,6 +179,7 @@ def demo(
     For example:
 
         pawl demo                  # a normal upgrade
+        pawl demo rollback         # a rollback after finalization repairs an app
         pawl demo crash            # pawl is killed, and resumes the upgrade
         pawl demo bad-release      # an API server fails, and pawl rolls back
         pawl demo blocked-drain    # a PodDisruptionBudget allows no eviction

@@ -50,6 +50,7 @@ from pawl.core.steps.backup import refresh_snapshot
 from pawl.core.steps.executors import performs
 from pawl.core.steps.groups.replacement import settle_replacements
 from pawl.core.steps.pod_network import require_pod_network, take_baseline
+from pawl.core.steps.static_pods import pending_mirror_pods_note
 
 CHECK_INTERVAL_SECONDS = 5.0
 VERSION_PARTS: frozenset[StatePart] = frozenset({"etcd", "api", "nodes"})
@@ -395,6 +396,7 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
     return (
         "every component runs the planned version, and all temporary changes are reverted."
         f"{_late_nodes_note(ctx)}{''.join(f' {it}' for it in shrunken_pools(ctx.plan, ctx.state))}"
+        f"{await pending_mirror_pods_note(ctx) if ctx.plan.is_rollback else ''}"
     ) + await cleanup.remove_unneeded(ctx)
 
 

@@ -16,6 +16,7 @@ from pawl.core.engine.context import Context, WaitTimeout
 from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plural import abbreviate
 from pawl.core.ports.observer import StatePart
 from pawl.core.steps import api_server, controllers, etcd_health, startup_failure
 from pawl.core.steps.component import (
@@ -40,6 +41,8 @@ FILE_CHECK_SECONDS = 20.0
 """The seconds (the kubelet's fileCheckFrequency) that pawl waits for a new kubelet to restart a
 static pod. A pod that has not been restarted by then keeps running, as happens in a patch upgrade.
 """
+MIRROR_POD_SECONDS = 100.0
+"""The longest wait for a mirror pod's status. The kubelet syncs each pod every 60 to 90 seconds."""
 
 
 async def leave_service(ctx: Context, host: str, pods: Collection[str], kubelet: str = "") -> None:
@@ -215,3 +218,21 @@ def unhealthy_reason(host: str, pods: Collection[str], state: ClusterState) -> s
         elif not ((controller := state.controller(name, host)) and controller.healthy):
             return f"{name} on {host} is not healthy yet."
     return None
+
+
+async def pending_mirror_pods_note(ctx: Context) -> str:
+    """Wait until no mirror pod of the control plane is Pending. Return a note if one remains.
+
+    A mirror pod can stay Pending for a minute after its API server is ready, which looks like a
+    failure in kubectl. pawl checks the components directly, so this never fails a step.
+    """
+    nodes = [node.name for a in ctx.state.api_servers if (node := ctx.state.node_on(a.host))]
+
+    async def pending() -> str | None:
+        ctx.safe_point()
+        found = await gather(ctx.ports.kube.pods_on, nodes)
+        names = [pod.name for pods in found for pod in pods if pod.mirror and pod.pending]
+        return f"Mirror pod {abbreviate(names)} is still Pending." if names else None
+
+    note = await ctx.poll(pending, MIRROR_POD_SECONDS, HOST_POLL_SECONDS)
+    return f" {note} The control plane itself passed its health checks." if note else ""

@@ -102,6 +102,7 @@ class Deployment:
         service: Whether a Service of the same name selects its pods.
         restart_denial: The error with which admission control rejects a rolling restart.
         elects_leader: Whether its oldest pod holds a Lease.
+        breaks_on: A minor version. Its pods crash while every API server serves that version.
     """
 
     namespace: str
@@ -123,6 +124,7 @@ class Deployment:
     service: bool = False
     restart_denial: str | None = None
     elects_leader: bool = False
+    breaks_on: str = ""
     annotations: dict[str, str] = field(default_factory=dict)
     revision: int = 0
     temporary_changes: dict[str, str] = field(default_factory=dict)
@@ -266,6 +268,8 @@ class SimPods:
                     self._create_pods(deployment, 1, name)
             elif len(existing) < deployment.replicas:
                 self._create_pods(deployment, deployment.replicas - len(existing))
+            if deployment.breaks_on:
+                self._update_crashes(deployment)
             self._roll(deployment)
             if self.world.changes:
                 ready = self.serving(deployment)
@@ -275,6 +279,19 @@ class SimPods:
             for surplus in self._surplus(deployment, existing):
                 surplus.ends_at = now
                 del self.pods[surplus.uid]
+
+    def _update_crashes(self, deployment: Deployment) -> None:
+        world = self.world
+        is_broken = all(
+            (world.emulates(name) or unit.version).startswith(deployment.breaks_on)
+            for name, host in world.hosts.items()
+            if (unit := host.units.get("kube-apiserver"))
+        )
+        for pod in self.pods_of(deployment):
+            if is_broken:
+                pod.waiting, pod.running, pod.ready_at = "CrashLoopBackOff", True, float("inf")
+            elif pod.waiting:
+                pod.waiting, pod.ready_at = "", world.now
 
     def _cover(self, daemon: DaemonSet) -> None:
         covered = {p.node for p in self.pods.values() if p.owner == daemon.owner}

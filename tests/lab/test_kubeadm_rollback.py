@@ -1,0 +1,147 @@
+"""Roll back a completed kubeadm upgrade under load, from a workstation without its journal."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from lab.cluster import Lab
+from lab.kubeadm.releases import PAUSE
+from lab.versions import resolve
+from support.lab.api_user import CONFIG_MAPS, ApiUser
+from support.lab.census import Key, lost_objects, take_census
+from support.lab.discovery import run_init, with_lab_settings
+from support.lab.fault_injection import Cluster
+from support.lab.health import wait_until_healthy
+from support.lab.kubeadm import KUBECTL, PROBES, images, kubeadm_config
+from support.lab.machines import LabMaker
+from support.lab.pawl_process import Event, Pawl, PawlRun
+from support.lab.version_results import assert_no_user_impact, record
+
+DEVICE_CLASS = Key("deviceclasses.resource.k8s.io", "", "accelerator")
+DEVICE_API = Key("apiservices.apiregistration.k8s.io", "", "v1.resource.k8s.io")
+LIMITED = Key("deployments.apps", "default", "limited")
+WRITTEN = Key("configmaps", "default", "after-upgrade")
+RUN_SECONDS = 3600
+
+
+def workstation(lab: Lab, directory: Path, minors: tuple[str, str]) -> Pawl:
+    """Return pawl with a new configuration and an empty journal."""
+    directory.mkdir()
+    known, _ = run_init(lab, directory)
+    pawl = Pawl(lab, with_lab_settings(directory, known.artifacts, probes=PROBES))
+    pawl.minors = minors
+    return pawl
+
+
+def upgrade(pawl: Pawl, version: str) -> None:
+    pawl.plan("--to", version, "--etcd", "keep")
+    run = PawlRun(pawl)
+    assert run.finish(RUN_SECONDS) == 0, run.diagnostics()
+
+
+def create(user: ApiUser, path: str, key: Key, **fields: Any) -> None:
+    user.request("POST", path, json.dumps({"metadata": {"name": key.name}, **fields})).read()
+
+
+def use_features_of_1_34(user: ApiUser) -> None:
+    create(user, "/apis/resource.k8s.io/v1/deviceclasses", DEVICE_CLASS, spec={})
+    labels = {"app": LIMITED.name}
+    pod = {
+        "resources": {"limits": {"memory": "64Mi"}},
+        "containers": [{"name": "pause", "image": f"registry.k8s.io/pause:{PAUSE}"}],
+    }
+    template = {"metadata": {"labels": labels}, "spec": pod}
+    spec = {"selector": {"matchLabels": labels}, "template": template}
+    create(user, "/apis/apps/v1/namespaces/default/deployments", LIMITED, spec=spec)
+
+
+def accept_findings(pawl: Pawl) -> list[str]:
+    """Waive the findings that block the rollback, and return their subjects."""
+    refused = pawl.when_healthy("rollback")
+    assert refused.returncode == 2, refused
+    commands = re.findall(r"`pawl (check waive .*?) TEXT`", " ".join(refused.stderr.split()))
+    assert commands, refused
+    for command in dict.fromkeys(commands):
+        pawl(*shlex.split(command), "the test does not depend on it")
+    return [shlex.split(command)[3] for command in commands]
+
+
+def is_api_server_stop(event: Event) -> bool:
+    return (
+        (event["event"], event.get("effect")) == ("effect-done", "stop")
+        and event["step"].startswith("rollback/control-plane/")
+        and event["target"] == "cp-2/kube-apiserver"
+    )
+
+
+def assert_runs(cluster: Cluster, version: str) -> None:
+    """Check the version of every component, of kubeadm and of its configuration, without pawl."""
+    wait_until_healthy(cluster.lab)  # includes the mirror pods
+    for name in ("kube-apiserver", "kube-controller-manager", "kube-scheduler"):
+        assert images(cluster, "kube-system", f"component={name}") == {f"{name}:v{version}"}
+    assert images(cluster, "kube-system", "k8s-app=kube-proxy") == {f"kube-proxy:v{version}"}
+    assert kubeadm_config(cluster)["kubernetesVersion"] == f"v{version}"
+    for node in json.loads(cluster.ssh("cp-1", *KUBECTL, "get", "nodes", "-o", "json"))["items"]:
+        name = node["metadata"]["name"]
+        assert node["status"]["nodeInfo"]["kubeletVersion"] == f"v{version}"
+        assert not node["spec"].get("unschedulable")
+        assert cluster.ssh(name, "kubeadm version -o short").strip() == f"v{version}"
+        if name.startswith("cp-"):
+            assert "--emulated" not in cluster.ssh(name, "cat /etc/kubernetes/manifests/*")
+            cluster.ssh(name, f"kubeadm upgrade diff v{version}")  # reads its stored settings
+
+
+@pytest.mark.parametrize("minors", [("1.33", "1.34"), ("1.30", "1.31")], ids="-".join)
+def test_completed_upgrade_is_rolled_back_without_loss(
+    minors: tuple[str, str], lab_maker: LabMaker, tmp_path: Path
+) -> None:
+    old, new = (resolve("kubernetes", minor) for minor in minors)
+    shape = {"layout": "kubeadm", "control_planes": 3, "workers": 2}
+    lab = lab_maker(f"r{minors[0][2:]}", kubernetes=minors[0], to=minors[1:], **shape)
+    cluster, uses_new_features = Cluster(lab, tmp_path), minors[1] == "1.34"
+    first, second = (workstation(lab, tmp_path / name, minors) for name in ("first", "second"))
+    user = cluster.api_user()
+    with user:
+        upgrade(first, new)
+        assert_runs(cluster, new)
+        create(user, CONFIG_MAPS, WRITTEN, data={"version": new})
+        announced = []
+        if uses_new_features:
+            use_features_of_1_34(user)
+            announced = accept_findings(second)
+        before, upgraded = second.complete_status(), take_census(user)
+        upgraded = {k: v for k, v in upgraded.items() if "pawl-probe" not in k}  # being deleted
+
+        second.digest = second.json("rollback")["digest"]
+        second("approve", second.digest)
+        killed = PawlRun(second)
+        assert any(map(is_api_server_stop, killed.events(RUN_SECONDS))), killed.diagnostics()
+        killed.kill()
+        resumed = PawlRun(second)
+        assert resumed.finish(RUN_SECONDS) == 0, resumed.diagnostics()
+        after, rolled_back = second.complete_status(), take_census(user)
+        lost = lost_objects(upgraded, rolled_back)
+        print(f"{len(upgraded)} objects, lost: {lost}, announced: {announced}", flush=True)
+        print(f"{user.requests} requests, failed: {user.failures}", flush=True)
+
+        lab.add("worker-3", "worker")
+        assert_runs(cluster, old)
+        cluster.ssh("cp-1", *KUBECTL, "get", "node", "worker-3")
+        upgrade(workstation(lab, tmp_path / "third", minors), new)
+        assert_runs(cluster, new)
+
+    assert rolled_back[WRITTEN]["data"] == {"version": new}
+    assert lost == ({DEVICE_CLASS, DEVICE_API} if uses_new_features else set())
+    assert lost_objects(upgraded, take_census(user)) <= {DEVICE_API}
+    if uses_new_features:
+        assert all(key.name in " ".join(announced) for key in (DEVICE_CLASS, LIMITED))
+        assert rolled_back[LIMITED]["spec"] == upgraded[LIMITED]["spec"]
+    measured = second.measured()
+    assert_no_user_impact(measured)
+    record(f"rollback-{'-'.join(minors)}", "kubeadm", before, after, measured, "killed once")
