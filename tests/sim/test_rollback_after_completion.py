@@ -15,6 +15,7 @@ from pawl.core.model.version import Minor
 from pawl.core.model.version_table import EMULATION_FLOOR, KUBEADM_COREDNS
 from pawl.core.planning.rollback.paths import previous_version_path
 from pawl.simulator.cluster import SimCluster
+from pawl.simulator.kubernetes.pods import Deployment
 from support.sampling import sampled
 from support.sim.harness import (
     RUN,
@@ -171,3 +172,15 @@ async def test_untrusted_record_and_raised_compatibility_version_are_refused() -
     cluster.world.records["pawl-upgrade-1.37"]["plan"] = "AAAA"
     with pytest.raises(Refused, match="Cannot read the ConfigMap"):
         await rollback_plan(cluster, "")
+
+
+@virtual
+async def test_rollback_drains_the_pods_of_the_application_that_the_upgrade_broke() -> None:
+    cluster = small_cluster(kubeadm=True)
+    await upgrade(cluster)
+    orders = Deployment(namespace="shop", name="orders", replicas=2, minimum=1, breaks_on="1.37")
+    cluster.world.pods.deployments.append(orders)
+    cluster.world.settle()
+    assert cluster.world.pods.serving(orders) == 0
+    result = await run_plan(cluster, await rollback_plan(cluster), run="back")
+    assert (result.outcome, cluster.world.pods.serving(orders)) == ("done", 2), result.why

@@ -157,9 +157,10 @@ def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version) -> Non
     """Add the steps that roll these nodes back to an older kubelet version.
 
     The skew policy must allow that version. There is no canary, because the cluster ran the version
-    before.
+    before. A node that an interrupted step left cordoned goes first, and then the workers.
     """
-    for node in rollout_order(draft, nodes):
+
+    def add_steps(node: Node) -> None:
         draft.stage("nodes", node.host or node.name, "kubelet", target)
         draft.add(
             f"nodes/{target}/upgrade/{node.name}",
@@ -176,6 +177,16 @@ def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version) -> Non
             risk="An older kubelet may not understand state that a newer minor version wrote.",
             disruption=disruption(draft, node, _restarts(draft, node)),
         )
+
+    pools: dict[str, list[Node]] = {}
+    for node in rollout_order(draft, nodes):
+        if markers.is_cordoned_by_pawl(node):
+            add_steps(node)
+        else:
+            pools.setdefault(draft.state.pool_of(node), []).append(node)
+    for pool in sorted(pools, key=lambda p: (p == CONTROL_PLANE_POOL, p)):
+        ordered = rollout_order(draft, pools[pool])
+        roll_out(draft, f"rollback/{target}/{pool}", ordered, add_steps)
 
 
 def stage_nodes_early(draft: Draft, target: Version) -> None:

@@ -288,6 +288,7 @@ def _plan(
         findings=(*warnings, *waived, *(f for f in unfinished if f.severity is Severity.WARNING)),
         hooks=used_hooks(draft.steps, config),
         pace=config.policy.pace,
+        concurrency=tuple(draft.concurrency.values()),
         rolling_restarts=plan.rolling_restarts,
         binaries=plan.binaries,
         graceful_stops=draft.graceful_stops,
@@ -296,7 +297,12 @@ def _plan(
     )
     if moves:
         downtime = announce_downtime(rollback.steps, moves)
-        rollback = replace(rollback, rolling_restarts=moves.rolling_restarts, downtime=downtime)
+        rollback = replace(
+            rollback,
+            rolling_restarts=moves.rolling_restarts,
+            downtime=downtime,
+            temporary_changes=moves.temporary_changes,
+        )
     if uses_kubespray(state, config):
         rollback = with_inventory(rollback, draft.state, Kubespray(prefix=version_prefix(plan)))
     return with_api_downtime(rollback, state, config).with_digest()
