@@ -35,6 +35,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED
 from pawl.core.planning.rollback.paths import RollbackOption, previous_version_path
+from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.ports.lock import check_free
 
 AUTOMATIC_ROLLBACK_ACTOR = "policy.metric_checks.on_fail"
@@ -53,7 +54,9 @@ class RollbackSelection(msgspec.Struct, frozen=True, kw_only=True):
     alternatives: tuple[RollbackOption, ...]
 
 
-async def find_rollback(cluster: Cluster, run: str = "", to_step: str = "") -> RollbackSelection:
+async def find_rollback(
+    cluster: Cluster, run: str = "", to_step: str = "", report: ProgressCallback = ignore_progress
+) -> RollbackSelection:
     """Select a rollback path for a run and save its plan in the journal, without running it.
 
     Args:
@@ -61,6 +64,7 @@ async def find_rollback(cluster: Cluster, run: str = "", to_step: str = "") -> R
         run: The ID of the run. Defaults to the latest run.
         to_step: The step to roll back to. By default, a completed upgrade returns to the previous
             minor version, and any other run reverts its latest phase.
+        report: Receives the progress of the readiness checks.
 
     Raises:
         Refused: The run is in progress, the requested path is unavailable (the error lists the
@@ -74,7 +78,7 @@ async def find_rollback(cluster: Cluster, run: str = "", to_step: str = "") -> R
     if found.view.outcome == "done" and (whole := previous_version_path(found.paths)):
         to_step = to_step or whole.to_step
     try:
-        selected = await prepare_rollback(found, cluster, to_step)
+        selected = await prepare_rollback(found, cluster, to_step, report)
     except Refused as refused:
         raise Refused(
             [

@@ -6,9 +6,11 @@ from pathlib import Path
 
 import msgspec
 
+from pawl.app.cluster import Cluster
 from pawl.app.etcd_data import served_revision
 from pawl.app.observe import observe_with_retry
 from pawl.app.restart_checks import with_restart_checks
+from pawl.app.rollback_readiness import with_readiness
 from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
 from pawl.core.engine import plan_records, upgrade_records
 from pawl.core.engine.checksums import with_rollback_checksums
@@ -23,6 +25,7 @@ from pawl.core.model.similar_findings import merge_unread
 from pawl.core.planning.rollback import manual_restore, restore
 from pawl.core.planning.rollback.paths import RollbackOption, available_rollbacks, recommended
 from pawl.core.planning.rollback.steps import RestoredVersions, plan_before_restore, plan_rollback
+from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.preflight import interrupted
 from pawl.core.preflight.excluded_workers import exclude
 
@@ -143,13 +146,16 @@ async def _forecast_drains(session: ClusterPorts, plan: Plan, state: ClusterStat
 
 
 async def prepare_rollback(
-    options: RollbackOptions, session: ClusterPorts, to_step: str = ""
+    options: RollbackOptions,
+    session: Cluster,
+    to_step: str = "",
+    report: ProgressCallback = ignore_progress,
 ) -> RollbackProcedure:
     """Return the procedure for rolling an upgrade back to the step `to_step`, by default to the
-    most recent point that can be restored.
+    most recent point that can be restored. `report` receives the progress of readiness checks.
 
     Raises:
-        Refused: The requested path is unavailable, or there is no rollback path.
+        Refused: The requested path is unavailable, there is none, or the cluster is not ready.
         ArtifactError: An old release that a new machine needs cannot be downloaded.
     """
     config, state = session.config, options.state
@@ -163,6 +169,8 @@ async def prepare_rollback(
             moves = await _forecast_drains(session, plan, state)
             plan = plan_rollback(options.plan, options.view, state, config, target_step, moves)
         plan = await with_rollback_checksums(plan, state, session.artifacts, session.runtime)
+        if plan.origin and plan.origin.from_minor:
+            plan = await with_readiness(session, plan, state, report)
         return RollbackProcedure(
             option=selected or RollbackOption(path=plan.steps[0].rollback, to_step=to_step),
             plan=plan,
@@ -185,7 +193,7 @@ async def prepare_rollback(
     return RollbackProcedure(option=selected, snapshot=snapshot, manual_steps=tuple(steps))
 
 
-async def plan_node_rollback(options: RollbackOptions, session: ClusterPorts) -> Plan:
+async def plan_node_rollback(options: RollbackOptions, session: Cluster) -> Plan:
     """Return a plan that rolls back only the nodes or the most recently changed add-on.
 
     Raises `Refused` if the run's latest change was to something else.

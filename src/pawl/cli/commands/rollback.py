@@ -24,6 +24,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, encode
 from pawl.core.planning import render
 from pawl.core.planning.rollback import manual_restore
+from pawl.output.artifact_progress import ProgressLines
 
 
 async def rollback(
@@ -69,7 +70,8 @@ async def rollback(
         Measure the user impact, as in `pawl run`.
     """
     async with wiring.open_session(config) as session:
-        selection = await find_rollback(session, run, to_step)
+        with ProgressLines() as lines:
+            selection = await find_rollback(session, run, to_step, lines)
         procedure, rollback_plan = selection.selected, selection.selected.plan
         if rollback_plan is None:
             if not (yes and allow_data_loss and procedure.snapshot) or procedure.manual_steps:
@@ -116,6 +118,7 @@ async def rollback(
 def _print_preview(plan: Plan, state: ClusterState) -> None:
     """Print a rollback plan and the resulting versions, which show what is not rolled back."""
     lines = [*render.summary(plan), *render.findings(plan.findings), "", render.table(plan)]
+    lines += render.skipped_checks(plan)
     lines += ["", "Versions after this rollback:", *render.versions_after(plan, state), ""]
     print(*lines, sep="\n", flush=True)  # must precede the alternatives on standard error
 
