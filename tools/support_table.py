@@ -18,6 +18,7 @@ ENTRIES = {
     "Installers": ("kubeadm", "Kubespray", "systemd units", "machine templates", "kOps"),
     "Hosts": ("Debian VMs", "Ubuntu", "Red Hat family"),
     "Runtimes": ("containerd", "CRI-O", "Docker Engine"),
+    "Network plugins": ("Cilium without kube-proxy", "flannel", "Calico"),
     "Load balancers": ("HAProxy", "keepalived", "kube-vip", "others that check `/readyz`"),
     "Workstations": ("Linux", "SSH through a bastion", "macOS"),
 }

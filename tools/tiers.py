@@ -179,6 +179,14 @@ SHARDS = {
         exclusive_labs=_labs("ecosystem"),
         artifacts="cluster",
         newest=False,
+        covers=("flannel",),
+    ),
+    "cilium": Tier(
+        "Helm upgrades and a rollback of Cilium without kube-proxy, and a kubeadm upgrade",
+        exclusive_labs=_labs("cilium"),
+        artifacts="cluster",
+        newest=False,
+        covers=("Cilium without kube-proxy",),
     ),
     "kubespray": Tier(
         "An upgrade of a cluster that Kubespray installed, after which `cluster.yml` reverts "

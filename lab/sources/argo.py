@@ -10,12 +10,10 @@ import os
 import shutil
 from pathlib import Path
 
-import anyio
-
-from lab.sources.ecosystem import BUILD_FLAGS
+from lab.sources.ecosystem import BUILD_FLAGS, build_once
 from lab.sources.gobuild import GoModules
 from lab.sources.gomodule import pinned_go_mod
-from pawl.core.adapters.files import cache_home, flock, remove_tree
+from pawl.core.adapters.files import cache_home
 
 MODULE, VERSION = "github.com/argoproj/argo-workflows/v4", "v4.0.5"
 COMMANDS = ("workflow-controller", "argoexec")
@@ -27,18 +25,7 @@ def ensure() -> Path:
     Raises:
         GoFailed: A module could not be downloaded, verified or compiled.
     """
-    directory = cache_home() / "argo-workflows" / VERSION
-    draft = directory.with_name("draft")
-    with flock(directory.with_name(".lock")):
-        if not directory.exists():
-            remove_tree(draft)
-            (draft / "work").mkdir(parents=True)
-            builds = GoModules(directory.parent, go_cache=os.environ.get("PAWL_GO_CACHE", ""))
-            anyio.run(_build, builds, draft)
-            remove_tree(draft / "work")
-            draft.rename(directory)
-            builds.clean()
-    return directory
+    return build_once(cache_home() / "argo-workflows" / VERSION, _build)
 
 
 async def _build(builds: GoModules, draft: Path) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import anyio
@@ -44,19 +45,19 @@ def ensure() -> Path:
         GoFailed: A module could not be downloaded, verified or compiled.
         SourceUnavailable: micromamba is missing or could not install Traefik.
     """
-    cache = cache_home()
     key = hashlib.sha256(repr((TRAEFIK, PROJECTS, BUILD_FLAGS)).encode()).hexdigest()[:20]
-    directory, draft = cache / "ecosystem" / key, cache / "ecosystem" / "draft"
+    return build_once(cache_home() / "ecosystem" / key, _build)
+
+
+def build_once(directory: Path, build: Callable[[GoModules, Path], Awaitable[None]]) -> Path:
+    """Return `directory`. If it is missing, `build` fills a draft, with work/ as scratch space."""
+    draft = directory.with_name("draft")
     with flock(directory.with_name(".lock")):
         if not directory.exists():
             remove_tree(draft)
-            for name in ("bin", "manifests", "work"):
-                (draft / name).mkdir(parents=True)
-            conda = CondaForge(lab_store().cache.root)
-            prefix = anyio.run(conda.install, draft / "work", f"traefik=={TRAEFIK}")
-            shutil.copy(prefix / "bin/traefik", draft / "bin")
+            (draft / "work").mkdir(parents=True)
             builds = GoModules(directory.parent, go_cache=os.environ.get("PAWL_GO_CACHE", ""))
-            anyio.run(_build, builds, draft)
+            anyio.run(build, builds, draft)
             remove_tree(draft / "work")
             draft.rename(directory)
             builds.clean()
@@ -64,6 +65,10 @@ def ensure() -> Path:
 
 
 async def _build(builds: GoModules, draft: Path) -> None:
+    for name in ("bin", "manifests"):
+        (draft / name).mkdir()
+    prefix = await CondaForge(lab_store().cache.root).install(draft / "work", f"traefik=={TRAEFIK}")
+    shutil.copy(prefix / "bin/traefik", draft / "bin")
     go = await builds.toolchain(draft / "work", CGO_ENABLED="1")  # flannel contains C code
     sources = {}
     for name, (module, version, _, manifest) in PROJECTS.items():

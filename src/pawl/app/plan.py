@@ -27,6 +27,7 @@ from pawl.app.check.plan_evidence import (
 )
 from pawl.app.check.release_data import release_data_for
 from pawl.app.cluster import Cluster
+from pawl.app.helm_charts import with_charts
 from pawl.app.observe import observe_with_retry
 from pawl.app.packs import fault_findings
 from pawl.app.releases import NewestReleases, known_releases, releases_by_minor, resolve_release
@@ -196,6 +197,8 @@ async def plan_with_state(
     accepted, by_rule = waivers.load_if_exists(Path(config.findings.waivers))
     with cluster.cached_lists():
         state = await observe_with_retry(cluster.observer, cluster.clock)
+        if goal.kubernetes and (not goal.only or "control-plane" in goal.only):
+            state = await with_charts(cluster, state, as_of)
         kubeadm = None
         if config.layout.supports.kubeadm_phases and goal.kubernetes and not goal.etcd:
             try:
@@ -319,9 +322,10 @@ async def compute_plan(
     if check_compatibility is not None:
         found = await check_compatibility(included, target, release_by_minor)
     else:
+        charts = (f"upgrade path of {a.release}" for a in config.add_ons if a.release)
         skipped = tuple(
             SkippedCheck(name=what, why="planned from a saved state")
-            for what in (*PREFLIGHT_CHECKS, "workloads")
+            for what in (*PREFLIGHT_CHECKS, "workloads", *charts)
         )
         found = PreflightResult(
             PlanEvidence(skipped_checks=skipped),

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 import pawl.core.steps
 from pawl.core.decision.dead_workers import exclusion
 from pawl.core.engine.runner import Runner
-from pawl.core.model.actions import PublishTemplate
+from pawl.core.model.actions import InstallAddOn, PublishTemplate
 from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
 from pawl.core.model.events import Approved, Quarantined, RunEnded
 from pawl.core.model.facts import machines
@@ -119,6 +119,10 @@ def simulate_cluster(
         world.add_ons[add_on.workload] = SimAddOn(
             add_on.workload, add_on.images, add_on.externally_managed, instances=add_on.instances
         )
+        if helm := add_on.helm:  # Without an owner, the simulation needs no Git commit.
+            simulated = world.add_ons[add_on.workload]
+            simulated.helm = replace(helm, owner="", status="deployed")
+            simulated.images = (("chart", f"chart:{helm.version}"),)
     world.pods.deployments.extend(
         Deployment(
             namespace=b.namespace, name=b.name, replicas=b.expected, minimum=b.desired_healthy
@@ -179,6 +183,9 @@ def simulate_run(
         # The simulated workers would be healthy, so those that a run leaves out are omitted.
         excluded = exclusion(plan, RunState(), state, config.policy)
         cluster = simulate_cluster(excluded.apply(state), config, plan.binaries)
+        for action in (s.action for s in plan.steps if isinstance(s.action, InstallAddOn)):
+            if (found := cluster.world.add_ons.get(action.workload)) and (helm := found.helm):
+                found.helm = replace(helm, charts=(helm.charts or {}) | action.charts)
         for name in sorted({OVERRIDE_APPROVAL, *(s.approval for s in plan.steps if s.approval)}):
             # A real run would wait here for an operator's approval or a maintenance window.
             given = Approved(at=EPOCH, run=RUN, digest=plan.digest, name=name, by=RUN)

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Protocol
 import anyio
 from msgspec.structs import replace
 
+from pawl.app.check.release_data import load_addon_table
 from pawl.app.check.waivers import load_acknowledgments
 from pawl.app.restart_checks import with_restart_checks
 from pawl.check.changelog.applicability import evaluate_notes
@@ -29,26 +30,24 @@ from pawl.core.formats.host_config.error_location import locate_error
 from pawl.core.model import waivers
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import PawlError, StepFailed, Unreachable
-from pawl.core.model.facts import etcd_flags, images
-from pawl.core.model.facts.add_ons import release_of
+from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.facts.host_config import FlagRejection
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import SkippedCheck, Target
 from pawl.core.model.release_notes import URGENT, Acknowledgement, ReleaseNote
-from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import CLOUD_CONTROLLER, WORKER
 from pawl.core.model.version import Minor, Version
 from pawl.core.preflight import skew
-from pawl.core.preflight.add_ons import add_ons_in_scope, is_outdated
+from pawl.core.preflight.add_ons import schedules
 from pawl.core.preflight.checks.in_use import CONTROL_PLANE
 from pawl.core.preflight.container_runtime import with_planned_runtimes
 from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
 from pawl.core.preflight.plan_evidence import PlanEvidence
+from pawl.core.release_data.add_on_matrix import Addon
 from pawl.core.release_data.store import ReleaseData
 
 if TYPE_CHECKING:
-    from pawl.check.inventory.facts import InventoryFacts, WorkloadFact
     from pawl.core.ports.hosts import Runtime
     from pawl.core.ports.inuse import FlagValidator, HostConfigSnapshot
 
@@ -149,7 +148,8 @@ class PreflightCollector:
         is_scanned = "scan" not in self.skipped_checks and not scan_unread
         facts = Facts(planned, None, in_use, api, scan=scan if is_scanned else None)
         notes = evaluate_notes(items, facts, self.release_data, self._acknowledged())
-        addons, addons_unread = await self._inventory(state, target)
+        matrix = load_addon_table(self.session.config.findings.addons)
+        addons, addons_unread = await self._inventory(state, target, matrix)
         return PlanEvidence(
             uses=uses,
             notes=notes if include_notes else (),
@@ -167,6 +167,7 @@ class PreflightCollector:
             scan=scan,
             scan_unread=scan_unread,
             kubeadm=kubeadm,
+            add_on_matrix=matrix,
             inventory=addons,
             inventory_unread=addons_unread,
             skipped_checks=tuple(
@@ -231,26 +232,23 @@ class PreflightCollector:
         return (*missing_config, *plan_findings(findings)), unread, parsed_config
 
     async def _inventory(
-        self, state: ClusterState, target: Target
+        self, state: ClusterState, target: Target, addons: Sequence[Addon]
     ) -> tuple[tuple[Finding, ...], tuple[Unread, ...]]:
         """Check that the installed add-ons support each minor version on the way to the target."""
         covered = self.release_data.covered_up_to(str(Minor.parse(target.kubernetes)))
         if "inventory" in self.skipped_checks or covered is None:
             return (), ()
         minor = Minor.parse(covered)
-        from pawl.app.check.release_data import load_addon_table
         from pawl.check.inventory.cloud_controller import skew_findings
         from pawl.check.inventory.inventory import build_inventory, plan_findings
 
-        addons = load_addon_table(self.session.config.findings.addons)
         try:
             facts = await self.session.inventory_source(None, AuditLogs(), clients=False).read()
         except PawlError as error:
             return (), (Unread(source="the API", why=str(error)),)
-        facts = with_upgraded_addons(facts, state, target, self.session.config)
         span = skew.api_range(state)
         start = min(span[0], minor) if span else minor
-        upgrades = add_ons_in_scope(target, self.session.config)
+        upgrades = list(schedules(state, target, self.session.config, addons))
         inventory = build_inventory(
             facts,
             to=str(minor),
@@ -324,37 +322,6 @@ class PreflightCollector:
 
     def _acknowledged(self) -> tuple[Acknowledgement, ...]:
         return load_acknowledgments(Path(self.session.config.findings.waivers))
-
-
-def with_upgraded_addons(
-    facts: InventoryFacts, state: ClusterState, target: Target, config: Config
-) -> InventoryFacts:
-    """Return the cluster's workload inventory as it will be after the add-on upgrades at the start
-    of the plan.
-
-    These are the add-on upgrades that run before the first Kubernetes minor upgrade.
-    """
-    new_releases = {
-        addon.workload: addon.release
-        for addon in add_ons_in_scope(target, config)
-        if addon.version and addon.when == "before" and is_outdated(addon, state, target)
-    }
-
-    def upgraded(w: WorkloadFact) -> WorkloadFact:
-        workload = f"{w.namespace}/{w.kind}/{w.name}"
-        release = new_releases.get(workload)
-        if release is None:
-            return w
-        old = release_of(state.add_on(workload))
-        containers = (
-            replace(c, image=images.image_of(c.image, release))
-            if images.version_of(c.image) == old
-            else c
-            for c in w.containers
-        )
-        return replace(w, containers=tuple(containers))
-
-    return replace(facts, workloads=tuple(map(upgraded, facts.workloads)))
 
 
 def components_to_upgrade(target: Target) -> tuple[str, ...]:

@@ -10,12 +10,13 @@ from typing import TYPE_CHECKING
 from msgspec.structs import asdict
 
 from pawl.core.adapters.yaml_file import read
+from pawl.core.release_data import add_on_matrix
 from pawl.core.release_data.corrections import Corrections, decode_corrections
 from pawl.core.release_data.store import ReleaseData, default_release_data
 
 if TYPE_CHECKING:
-    from pawl.check.inventory.compat import Addon
     from pawl.core.model.settings.config import Config
+    from pawl.core.release_data.add_on_matrix import Addon
 
 
 def load_release_data(paths: tuple[Path, ...]) -> ReleaseData:
@@ -50,7 +51,7 @@ def load_addon_table(paths: Iterable[Path | str]) -> tuple[Addon, ...]:
     """
     from pawl.check.inventory import compat
 
-    merged = compat.shipped()
+    merged = add_on_matrix.shipped()
     for path in paths:
         merged = compat.merged(read(Path(path)), str(path), merged)
     return merged

@@ -124,6 +124,7 @@ class ApiSession(HostSession):
             directory=self.path.resolve().parent,
             kubeconfig=Path(self.config.api.kubeconfig),
             log=self.state_dir / "add-on.log",
+            configured=self.config.add_ons,
         )
 
     @cached_property

@@ -10,6 +10,7 @@ from pawl.check.inventory.facts import Call, InventoryFacts, Release, WorkloadFa
 from pawl.check.inventory.report import Client, DetectionSource
 from pawl.check.ownership import Ownership
 from pawl.core.formats.go_build_info import Binary, client_go_minor
+from pawl.core.release_data import add_on_matrix
 
 HELM_MANAGERS = ("helm", "Helm")
 
@@ -19,7 +20,10 @@ NO_BINARY = Binary(workload="", path="", go="")
 
 
 def clients(
-    facts: InventoryFacts, ownership: Ownership, addons: Sequence[compat.Addon], path: Sequence[str]
+    facts: InventoryFacts,
+    ownership: Ownership,
+    addons: Sequence[add_on_matrix.Addon],
+    path: Sequence[str],
 ) -> tuple[Client, ...]:
     """Return the workloads that are API clients or known add-ons.
 
@@ -38,7 +42,7 @@ class _ClusterIndex:
         self,
         facts: InventoryFacts,
         ownership: Ownership,
-        addons: Sequence[compat.Addon],
+        addons: Sequence[add_on_matrix.Addon],
         path: Sequence[str],
     ) -> None:
         self._facts, self._ownership, self._addons, self._path = facts, ownership, addons, path
@@ -132,7 +136,7 @@ def _version(
     workload: WorkloadFact,
     parsed: Sequence[images.Image],
     release: Release,
-    addon: compat.Addon | None,
+    addon: add_on_matrix.Addon | None,
 ) -> str:
     """Determine a workload's version from its images, its chart's appVersion or its label.
 

@@ -9,23 +9,22 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
-from pawl.check.inventory.compat import Addon, cloud_controller_minor
 from pawl.check.inventory.report import Inventory
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.add_ons import CLOUD_CONTROLLER_UNIT, release_of
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding, Severity, Subject, finding
-from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.version import Minor
-from pawl.core.preflight.add_ons import pending_releases, releases_before_hop
+from pawl.core.preflight.add_ons import Schedule
 from pawl.core.preflight.skew import CONTROLLER_OLDER
+from pawl.core.release_data.add_on_matrix import Addon, cloud_controller_minor
 
 
 def skew_findings(
     inventory: Inventory,
     addons: Sequence[Addon],
     state: ClusterState,
-    upgrades: Sequence[AddOnConfig],
+    upgrades: Sequence[Schedule],
 ) -> Iterator[Finding]:
     """Report each cloud controller manager that the plan would take out of the supported skew.
 
@@ -49,7 +48,7 @@ def skew_findings(
         )
     has_template = any(group.role == "control-plane" for group in state.groups)
     for workload, version in versions.items():
-        upgrade = next((u for u in upgrades if u.workload == workload), None)
+        upgrade = next((u for u in upgrades if workload in u.workloads), None)
         running = release_of(state.add_on(workload)) or version
         if violation := _first_violation(running, upgrade, path):
             namespace, kind, name = workload.split("/")
@@ -71,12 +70,11 @@ def _uses_external_provider(state: ClusterState) -> bool:
     return any(flags.value_of(c.flags, "--cloud-provider") == "external" for c in installed)
 
 
-def _first_violation(running: str, upgrade: AddOnConfig | None, path: list[Minor]) -> str | None:
+def _first_violation(running: str, upgrade: Schedule | None, path: list[Minor]) -> str | None:
     """Describe the first skew violation that the plan causes, or return None."""
     for start, minor in pairwise(path):
-        before = releases_before_hop(upgrade, running, minor) if upgrade else []
-        is_due = upgrade and (upgrade.versions or minor == path[-1])
-        after = pending_releases(upgrade, running, minor) if upgrade and is_due else []
+        before = upgrade.pending(running, "before", minor) if upgrade else []
+        after = upgrade.pending(running, "after", minor) if upgrade else []
         for releases, served in ((before, start), (after, minor)):
             if releases and (cloud_controller_minor(releases[-1]) or served) > served:
                 return (

@@ -1,14 +1,4 @@
-"""The compatibility matrix of known add-on releases and Kubernetes minor versions.
-
-The matrix is in `core/release_data/data/addon_compatibility.json`. Each row records its source and
-the date on which that source was current or was read. A combination without a row is reported as
-unknown, for the add-on's owner to confirm. A user-provided file can add add-ons and rows, and
-overrides those with the same name and version.
-
-Vendor matrices differ in meaning, so each row keeps the vendor's term in `basis`. Outside a
-`supported` or `required` range, the add-on is *unsupported*. Outside a `tested` or `client-go`
-range, it is only *untested*.
-"""
+"""Evaluate add-ons against the compatibility matrix, and recommend their upgrades."""
 
 from __future__ import annotations
 
@@ -21,17 +11,18 @@ import msgspec
 
 from pawl.check.inventory.images import Image
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.json_input import decode_json
-from pawl.core.model.version import Minor, Version, minor_of
-from pawl.core.release_data.table import table_json
+from pawl.core.model.version import Minor, Version
+from pawl.core.release_data.add_on_matrix import (
+    Addon,
+    UpgradeRules,
+    cloud_controller_minor,
+    first_release,
+    shipped,
+)
+from pawl.core.release_data.add_on_path import find_path, release_lines
 
-Basis = Literal["supported", "required", "tested", "client-go"]
-Rule = Literal["", "same-minor", "cloud-controller", "kube-proxy", "independent"]
 Verdict = Literal["supported", "unsupported", "untested", "breaks", "independent", "unknown"]
-When = Literal["", "before", "with", "after"]
 
-OLDEST_CLOUD_CONTROLLER_MINOR = 18
-"""Lower numbers are a provider's own, such as cloud-provider-azure 1.1 for Kubernetes 1.22."""
 MAX_KUBE_PROXY_SKEW = 3
 """Maximum number of minor versions by which kube-proxy may be older than the API server. It must
 never be newer.
@@ -40,113 +31,41 @@ Source: kubernetes.io/releases/version-skew-policy, since 1.28.
 """
 
 
-class Row(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The range of Kubernetes minor versions that a release line of an add-on is compatible with.
-
-    Attributes:
-        line: The add-on releases: "1.21" for every 1.21.x, "1.21.3" for one release, or "0.10+" for
-            0.10 and later.
-        oldest: The oldest compatible Kubernetes minor version.
-        newest: The newest compatible Kubernetes minor version, or "" if there is no upper limit.
-        breaks: Whether the add-on is known to fail outside this range.
-    """
-
-    line: str
-    oldest: str
-    newest: str = ""
-    basis: Basis = "supported"
-    breaks: bool = False
-    chart: str = ""
-    source: str
-    as_of: str
-
-    @property
-    def parts(self) -> tuple[int, ...]:
-        return tuple(int(p) for p in self.line.rstrip("+").split("."))
-
-    @property
-    def first(self) -> Version:
-        """The lowest add-on release that this row of the compatibility matrix covers."""
-        return _lowest(self.line)
-
-    def covers(self, version: Version) -> bool:
-        numbers = (version.major, version.minor, version.patch)[: len(self.parts)]
-        return numbers >= self.parts if self.line.endswith("+") else numbers == self.parts
-
-    def supports(self, minor: Minor) -> bool:
-        return Minor.parse(self.oldest) <= minor and (
-            not self.newest or minor <= Minor.parse(self.newest)
-        )
-
-    @property
-    def range(self) -> str:
-        if not self.newest:
-            return f"{self.oldest} and newer"
-        return self.oldest if self.oldest == self.newest else f"{self.oldest} to {self.newest}"
-
-
-class Retired(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    since: str
-    note: str
-    source: str
-
-
-class Addon(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A known add-on and its compatibility with Kubernetes versions.
-
-    Attributes:
-        images: Suffixes of the image repositories that identify the add-on.
-        charts: The names of its Helm charts.
-        rule: `same-minor` or `kube-proxy` if its version tracks the Kubernetes version, or
-            `independent` if the project deliberately publishes no compatibility matrix.
-            `cloud-controller` is like `same-minor`, and a plan also enforces the skew policy.
-        source: The source of `rule`.
-        as_of: The date on which `source` was current.
-    """
-
-    name: str
-    description: str
-    images: tuple[str, ...]
-    charts: tuple[str, ...] = ()
-    rule: Rule = ""
-    source: str = ""
-    as_of: str = ""
-    note: str = ""
-    retired: Retired | None = None
-    rows: tuple[Row, ...] = ()
-
-    def row(self, version: Version) -> Row | None:
-        """Return the most specific row of the add-on's compatibility matrix that covers a release,
-        preferring a row for the exact version."""
-        found = [r for r in self.rows if r.covers(version)]
-        return max(found, key=lambda r: (not r.line.endswith("+"), r.parts), default=None)
-
-
 class Hop(msgspec.Struct, frozen=True, kw_only=True):
     """The compatibility of an add-on with one minor-version upgrade, from `start` to `minor`.
 
     Attributes:
         version: The add-on version at that point, assuming that earlier recommendations are
             followed.
-        upgrade_to: The recommended add-on release, if the add-on should be upgraded.
-        when: When to install that release, relative to the Kubernetes upgrade.
+        before: The add-on releases to install before the Kubernetes upgrade, in order.
+        after: The releases to install immediately after it.
     """
 
     start: str
     minor: str
     version: str
     verdict: Verdict
-    upgrade_to: str = ""
-    when: When = ""
+    before: tuple[str, ...] = ()
+    after: tuple[str, ...] = ()
     why: str
     source: str = ""
     as_of: str = ""
 
+    @property
+    def when(self) -> str:
+        """When the first recommended release is due: "before", "after" or ""."""
+        return "before" if self.before else "after" if self.after else ""
 
-@functools.cache
-def shipped() -> tuple[Addon, ...]:
-    data = table_json("addon_compatibility")
-    return decode_json(data, tuple[Addon, ...])
+    @property
+    def upgrade_to(self) -> str:
+        """The releases that are due first, as in "1.17, then 1.18"."""
+        return ", then ".join(self.before or self.after)
+
+    @property
+    def advice(self) -> str:
+        """All recommended releases, as in "1.17, then 1.18 before and 1.19 after"."""
+        rest = f" and {', then '.join(self.after)} after" if self.before and self.after else ""
+        return f"{self.upgrade_to} {self.when}{rest}"
 
 
 def merged(data: object, where: str, base: Sequence[Addon] = ()) -> tuple[Addon, ...]:
@@ -155,6 +74,7 @@ def merged(data: object, where: str, base: Sequence[Addon] = ()) -> tuple[Addon,
     try:
         user_addons = msgspec.convert(data or [], type=tuple[Addon, ...])
         for addon in user_addons:
+            addon.upgrades.skipped(Version(0, 0, 0), Version(0, 0, 0))  # parses `stops`
             for row in addon.rows:
                 _ = (row.parts, Minor.parse(row.oldest), row.newest and Minor.parse(row.newest))
     except (msgspec.ValidationError, ValueError) as error:
@@ -165,7 +85,14 @@ def merged(data: object, where: str, base: Sequence[Addon] = ()) -> tuple[Addon,
     for addon in user_addons:
         existing = found.get(addon.name)
         rows = {r.line: r for r in (*(existing.rows if existing else ()), *addon.rows)}
-        found[addon.name] = msgspec.structs.replace(addon, rows=tuple(rows.values()))
+        # Additional rows must not lift the vendor's limits.
+        rules = (
+            existing.upgrades if existing and addon.upgrades == UpgradeRules() else addon.upgrades
+        )
+        charts = addon.charts or (existing.charts if existing else ())
+        found[addon.name] = msgspec.structs.replace(
+            addon, charts=charts, upgrades=rules, rows=tuple(rows.values())
+        )
     return tuple(found.values())
 
 
@@ -196,7 +123,7 @@ def evaluate_hops(addon: Addon, version: str, path: Sequence[str]) -> tuple[Hop,
     except ValueError:
         installed = None
     hops: list[Hop] = []
-    for number, (start, minor) in enumerate(pairwise(minors)):
+    for start, minor in pairwise(minors):
         hop = functools.partial(
             Hop,
             start=str(start),
@@ -216,18 +143,10 @@ def evaluate_hops(addon: Addon, version: str, path: Sequence[str]) -> tuple[Hop,
         elif addon.rule == "cloud-controller":
             hops.append(_cloud_controller(hop, installed, minor))
         else:
-            evaluation = _by_rows(hop, addon, installed, minor)
-            hops.append(
-                _recommend_release(evaluation, addon, installed, start, minor, minors[number + 1 :])
-            )
-        if hops[-1].upgrade_to:
-            installed = _lowest(hops[-1].upgrade_to)
+            return _recommend_releases(addon, installed, minors)
+        if releases := hops[-1].before + hops[-1].after:
+            installed = first_release(releases[-1])
     return tuple(hops)
-
-
-def _lowest(line: str) -> Version:
-    parts = [*(int(p) for p in line.rstrip("+").split(".")), 0, 0]
-    return Version(parts[0], parts[1], parts[2])
 
 
 def _kube_proxy(hop: functools.partial[Hop], installed: Version, start: Minor, minor: Minor) -> Hop:
@@ -237,7 +156,7 @@ def _kube_proxy(hop: functools.partial[Hop], installed: Version, start: Minor, m
             f"kube-proxy {installed} would be {behind} minor versions older than the API servers; "
             f"the limit is {MAX_KUBE_PROXY_SKEW}"
         )
-        return hop(verdict="unsupported", why=why, upgrade_to=str(start), when="before")
+        return hop(verdict="unsupported", why=why, before=(str(start),))
     if behind < 0:
         why = f"kube-proxy {installed} is newer than the API servers will be"
         return hop(verdict="unsupported", why=why)
@@ -247,26 +166,14 @@ def _kube_proxy(hop: functools.partial[Hop], installed: Version, start: Minor, m
     )
     if not behind:
         return hop(verdict="supported", why=why)
-    return hop(verdict="supported", why=why, upgrade_to=str(minor), when="after")
+    return hop(verdict="supported", why=why, after=(str(minor),))
 
 
 def _same_minor(hop: functools.partial[Hop], installed: Version, minor: Minor) -> Hop:
     if installed.minor_line == minor:
         return hop(verdict="supported", why=f"its minor version matches Kubernetes {minor}")
     why = f"its minor version must match Kubernetes: install {minor}.x after the control plane"
-    return hop(verdict="untested", why=why, upgrade_to=str(minor), when="after")
-
-
-def cloud_controller_minor(version: str) -> Minor | None:
-    """Return the Kubernetes minor version of a cloud controller manager release, if it is known.
-
-    Most providers release 1.33.x for Kubernetes 1.33, and cloud-provider-gcp releases 33.x.y.
-    """
-    line = minor_of(version)
-    if line is None:
-        return None
-    number = line.minor if line.major == 1 else line.major
-    return Minor(1, number) if number >= OLDEST_CLOUD_CONTROLLER_MINOR else None
+    return hop(verdict="untested", why=why, after=(str(minor),))
 
 
 def _cloud_controller(hop: functools.partial[Hop], installed: Version, minor: Minor) -> Hop:
@@ -277,7 +184,7 @@ def _cloud_controller(hop: functools.partial[Hop], installed: Version, minor: Mi
     if built_for >= minor:
         return hop(verdict="supported" if built_for == minor else "unsupported", why=why)
     line = str(minor if installed.major == 1 else minor.minor)
-    return hop(verdict="untested", why=why, upgrade_to=line, when="after")
+    return hop(verdict="untested", why=why, after=(line,))
 
 
 def _by_rows(hop: functools.partial[Hop], addon: Addon, installed: Version, minor: Minor) -> Hop:
@@ -300,35 +207,40 @@ def _by_rows(hop: functools.partial[Hop], addon: Addon, installed: Version, mino
     return hop(verdict=verdict, why=why, source=row.source, as_of=row.as_of)
 
 
-def _recommend_release(
-    hop: Hop, addon: Addon, installed: Version, start: Minor, minor: Minor, ahead: Sequence[Minor]
-) -> Hop:
-    """Recommend an add-on release for a Kubernetes version that the installed one does not support.
-
-    A release that supports both Kubernetes versions is installed before the hop. Among such
-    releases, the one that supports the most later hops is preferred, and then the oldest. If no
-    release supports both versions, the new release is installed after the hop.
-    """
-    if hop.verdict == "supported":
-        return hop
-    newer = [r for r in addon.rows if r.first > installed and r.supports(minor)]
-    spanning = [r for r in newer if r.supports(start)]
-    choice = spanning or newer
-    if not choice:
-        if addon.rows and hop.verdict != "unknown":
-            advice = "; no known release is compatible, so contact the vendor or replace the add-on"
-            return msgspec.structs.replace(hop, why=hop.why + advice)
-        return hop
-
-    def supported_hops(row: Row) -> int:
-        return next((i for i, m in enumerate(ahead) if not row.supports(m)), len(ahead))
-
-    best = max(choice, key=lambda r: (supported_hops(r), tuple(-p for p in r.parts)))
-    when: When = "before" if spanning else "after"
-    advice = f"; {best.line} is compatible with {best.range}"
-    if not spanning:
-        advice += f", but not with {start}, so install it immediately after the Kubernetes upgrade"
-    return msgspec.structs.replace(
-        hop, upgrade_to=best.line.rstrip("+"), when=when, why=hop.why + advice,
-        source=hop.source or best.source, as_of=hop.as_of or best.as_of,
-    )  # fmt: skip
+def _recommend_releases(addon: Addon, installed: Version, minors: list[Minor]) -> tuple[Hop, ...]:
+    """Evaluate each hop by the add-on's rows, and recommend the releases of its upgrade path."""
+    names = release_lines(addon, installed)
+    path = find_path(addon, installed, minors, names) or []
+    hops = []
+    for start, minor in pairwise(minors):
+        before, after = (
+            [Version.parse(i.version) for i in path if (i.when, i.minor) == (when, minor)]
+            for when in ("before", "after")
+        )
+        new_hop = functools.partial(
+            Hop,
+            start=str(start),
+            minor=str(minor),
+            version=str(installed),
+            before=tuple(names[v] for v in before),
+            after=tuple(names[v] for v in after),
+        )
+        hop, advice = _by_rows(new_hop, addon, installed, minor), ""
+        installed = [installed, *before, *after][-1]
+        if row := addon.row(installed):
+            if not row.supports(minor):
+                advice = (
+                    "; no known release is compatible, so contact the vendor or replace the add-on"
+                )
+            elif before or after:
+                advice = f"; {names[installed]} is compatible with {row.range}"
+            if after or any((r := addon.row(v)) and not r.supports(start) for v in before):
+                advice += ", but no upgrade path stays within the vendor's ranges"
+            hop = msgspec.structs.replace(
+                hop,
+                why=hop.why + advice,
+                source=hop.source or row.source,
+                as_of=hop.as_of or row.as_of,
+            )
+        hops.append(hop)
+    return tuple(hops)

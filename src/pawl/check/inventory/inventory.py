@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pawl.check.inventory import assemble, compat, inventory_checks, rbac
+from pawl.check.inventory import assemble, inventory_checks, rbac
 from pawl.check.inventory.facts import InventoryFacts
 from pawl.check.inventory.planned import with_planned_hops
 from pawl.check.inventory.report import Inventory
 from pawl.check.ownership import Ownership
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.findings import Finding
-from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.version import Minor
+from pawl.core.preflight.add_ons import Schedule
+from pawl.core.release_data import add_on_matrix
 from pawl.core.release_data.queries import require_known_minor
 from pawl.core.release_data.store import ReleaseData
 
@@ -23,9 +24,9 @@ def build_inventory(
     to: str,
     release_data: ReleaseData,
     ownership: Ownership | None = None,
-    addons: Sequence[compat.Addon] | None = None,
+    addons: Sequence[add_on_matrix.Addon] | None = None,
     start: str = "",
-    upgrades: Sequence[AddOnConfig] = (),
+    upgrades: Sequence[Schedule] = (),
 ) -> Inventory:
     """Build the inventory of API clients and add-ons for an upgrade to the minor version `to`.
 
@@ -37,7 +38,7 @@ def build_inventory(
     Raises:
         ConfigError: The target is not in the release data or is older than the cluster.
     """
-    addons = compat.shipped() if addons is None else addons
+    addons = add_on_matrix.shipped() if addons is None else addons
     hops = path(start or facts.server, require_known_minor(release_data, to))
     found = assemble.clients(facts, ownership or Ownership(), addons, hops)
     found = tuple(with_planned_hops(client, upgrades, addons, hops) for client in found)

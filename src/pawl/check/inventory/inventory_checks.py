@@ -19,7 +19,7 @@ from pawl.check.inventory.report import Client
 from pawl.core.model.findings import Finding, Severity, Subject
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Version
-from pawl.core.release_data import corefile
+from pawl.core.release_data import add_on_matrix, corefile
 from pawl.core.release_data.rows import minor_sort_key
 from pawl.core.release_data.store import ReleaseData
 
@@ -49,7 +49,7 @@ may depend on a removed API. The finding is only informational.
 def findings(
     facts: InventoryFacts,
     api_clients: Sequence[Client],
-    addons: Sequence[compat.Addon],
+    addons: Sequence[add_on_matrix.Addon],
     release_data: ReleaseData,
     path: Sequence[str],
 ) -> tuple[Finding, ...]:
@@ -84,7 +84,9 @@ def questions(api_clients: Sequence[Client]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(open_questions))
 
 
-def _addons(api_clients: Sequence[Client], addons: Sequence[compat.Addon]) -> Iterator[Finding]:
+def _addons(
+    api_clients: Sequence[Client], addons: Sequence[add_on_matrix.Addon]
+) -> Iterator[Finding]:
     by_name = {a.name: a for a in addons}
     for client in api_clients:
         addon = by_name.get(client.addon)
@@ -133,11 +135,13 @@ def _hop_finding(client: Client, hop: compat.Hop, until: str) -> Finding | None:
                 severity = Severity.INFO
         case "unknown":
             code, severity = "PAWL-A003", Severity.INFO
+        case "supported" if hop.before:  # A later hop depends on these releases.
+            code, severity = "PAWL-A002", Severity.WARNING
         case _:
             return None
     if hop.upgrade_to:
         remedy = (
-            f"Upgrade the add-on to {hop.upgrade_to} {hop.when} the Kubernetes upgrade from "
+            f"Upgrade the add-on to {hop.advice} the Kubernetes upgrade from "
             f"{hop.start} to {hop.minor}."
         )
     elif hop.verdict == "unknown":

@@ -8,27 +8,33 @@ from msgspec.structs import replace
 
 from pawl.check.inventory import compat
 from pawl.check.inventory.report import Client
-from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.version import Minor
-from pawl.core.preflight.add_ons import pending_releases, releases_before_hop
+from pawl.core.preflight.add_ons import Schedule
+from pawl.core.release_data import add_on_matrix
 
 
 def with_planned_hops(
     client: Client,
-    upgrades: Sequence[AddOnConfig],
-    addons: Sequence[compat.Addon],
+    upgrades: Sequence[Schedule],
+    addons: Sequence[add_on_matrix.Addon],
     path: Sequence[str],
 ) -> Client:
-    """Return the client with its hops evaluated for its `versions` in pawl.yaml, if it has any."""
-    upgrade = next((u for u in upgrades if u.workload == client.workload and u.versions), None)
+    """Return the client with its hops evaluated at the versions that the plan installs."""
+    upgrade = next((u for u in upgrades if client.workload in u.workloads), None)
     addon = next((a for a in addons if a.name == client.addon), None)
-    if upgrade is None or addon is None:
+    if upgrade is None or addon is None or (upgrade.config.release and addon != upgrade.known):
+        return client
+    if not path[1:] or not upgrade.pending(client.version, "after", Minor.parse(path[-1])):
         return client
     hops = []
     for index, minor in enumerate(map(Minor.parse, path[1:])):
-        during = [client.version, *releases_before_hop(upgrade, client.version, minor)][-1]
-        after = [client.version, *pending_releases(upgrade, client.version, minor)][-1]
-        old, new = (compat.evaluate_hops(addon, v, path[index:])[0] for v in (during, after))
+        during = [client.version, *upgrade.pending(client.version, "before", minor)][-1]
+        after = [client.version, *upgrade.pending(client.version, "after", minor)][-1]
+        old, new = (
+            compat.evaluate_hops(addon, v, path[index : index + 2])[0] for v in (during, after)
+        )
         # A release that is known to fail must not run even until the end of the hop.
         hops.append(old if old.verdict == "breaks" else new)
+    if upgrade.config.version and upgrade.config.install and upgrade.config.when == "before":
+        client = replace(client, version=upgrade.config.target_version)  # for the Corefile check
     return replace(client, hops=tuple(hops))

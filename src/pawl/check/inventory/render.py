@@ -49,7 +49,7 @@ def verdicts(client: Client) -> str:
 
 def upgrades(client: Client) -> str:
     """Format the recommended add-on upgrades, as in "1.21 before 1.36"."""
-    return ", ".join(f"{h.upgrade_to} {h.when} {h.minor}" for h in client.hops if h.upgrade_to)
+    return "; ".join(f"{h.advice} {h.minor}" for h in client.hops if h.upgrade_to)
 
 
 def summary(inventory: Inventory) -> str:

@@ -13,6 +13,7 @@ from pawl.check.rollback.versions import is_newer, runtime_config
 from pawl.core.model.findings import Finding, Location, Subject, finding
 from pawl.core.model.version import Version
 from pawl.core.preflight import removed
+from pawl.core.release_data import add_on_matrix
 
 
 def new_settings(component: removed.ComponentUpgrade) -> Iterator[tuple[str, Location]]:
@@ -53,7 +54,7 @@ def _version(entry: str) -> str:
 
 def add_on_findings(
     facts: InventoryFacts,
-    addons: Sequence[compat.Addon],
+    addons: Sequence[add_on_matrix.Addon],
     new: Version,
     old: Version,
     reverted: Collection[str],

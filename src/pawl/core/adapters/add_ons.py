@@ -3,19 +3,38 @@ the `AddOns` interface."""
 
 from __future__ import annotations
 
+import re
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from pawl.core.adapters.files import write_atomic
+from pawl.core.adapters.kube import helm
 from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.helm_add_ons import read_release
 from pawl.core.adapters.kube.objects import WorkloadObject
 from pawl.core.adapters.kube.paths import object_path
+from pawl.core.adapters.kube.reader import WORKLOAD_KINDS
 from pawl.core.adapters.kube.rollouts import as_add_on
 from pawl.core.adapters.packs import commands
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts.workloads import AddOn, Images
+from pawl.core.model.json_input import decode_json
+from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.add_ons import AddOnConfig, with_version
+from pawl.core.model.version import Version, release_prefix
+
+MAX_OUTPUT_BYTES = 1 << 24
+_STABLE = re.compile(r"v?[0-9]{1,9}(\.[0-9]{1,9}){2}")
+
+
+class _SearchResult(msgspec.Struct):
+    name: str
+    version: str
+    app_version: str = ""
 
 
 class LiveAddOns:
@@ -26,11 +45,25 @@ class LiveAddOns:
     messages, because kubectl and Helm print the objects that they fail on, including Secrets.
     """
 
-    def __init__(self, client: KubeClient, *, directory: Path, kubeconfig: Path, log: Path) -> None:
+    def __init__(
+        self,
+        client: KubeClient,
+        *,
+        directory: Path,
+        kubeconfig: Path,
+        log: Path,
+        configured: Sequence[AddOnConfig] = (),
+    ) -> None:
+        self._releases = {add_on.workload: add_on for add_on in configured if add_on.release}
         self._client, self._directory, self._log = client, directory, log
         self._environment = {"KUBECONFIG": str(kubeconfig), "HELM_KUBECONTEXT": ""}
 
     async def read(self, workload: str) -> AddOn | None:
+        if release := self._releases.get(workload):
+            every = {
+                k: await self._client.list_all(PATHS[k], WorkloadObject) for k in WORKLOAD_KINDS
+            }
+            return await read_release(self._client, release, every)
         namespace, kind, name = workload.split("/")
         found = await self._client.find(object_path(namespace, kind, name), WorkloadObject)
         return as_add_on(kind, found) if found else None
@@ -54,11 +87,80 @@ class LiveAddOns:
             raise Temporary(f"{workload} has changed since it was read.", delay=1.0)
 
     async def install(self, add_on: AddOnConfig, version: str, *, dry_run: bool = False) -> None:
-        argv = (*with_version(add_on.install, version), *(add_on.dry_run if dry_run else ()))
-        result = await commands.run(argv, self._directory, self._environment, add_on.timeout)
-        write_atomic(self._log, f"$ {format_command(argv)}\n{result.output}\n".encode())
+        argv = with_version(add_on.command, version)
+        if add_on.release:
+            argv += (f"--timeout={add_on.timeout:.0f}s",)
+        if dry_run:
+            argv += add_on.dry_run or ("--dry-run=server",)
+        await self._run(add_on, *argv)
+
+    async def roll_back(self, add_on: AddOnConfig, version: str) -> None:
+        namespace, name = add_on.release.split("/")
+        for revision in await helm.history(self._client, add_on.release):
+            if revision.status in ("deployed", "superseded"):
+                chart = await helm.chart_of(self._client, revision)
+                if release_prefix(chart.app_version) == version:
+                    options = (f"--namespace={namespace}", "--history-max=0")
+                    await self._run(
+                        add_on, "helm", "rollback", name, str(revision.number), *options
+                    )
+                    return
+        raise StepFailed(
+            f"Helm release {add_on.release} has no successful revision with version {version}. "
+            "Install that version with `helm upgrade`, then run `pawl run`."
+        )
+
+    async def charts(self, add_on: AddOnConfig, since: str) -> list[tuple[str, str]]:
+        if add_on.chart.startswith("oci://"):
+            listed = await self._registry_charts(add_on, since)
+        else:
+            listed = await self._repository_charts(add_on)
+        stable = [
+            (app.removeprefix("v"), chart)
+            for app, chart in listed
+            if _STABLE.fullmatch(app) and _STABLE.fullmatch(chart.partition("+")[0])
+            if Version.parse(app) >= Version.parse(since)
+        ]
+        return sorted(stable, key=lambda pair: Version.parse(pair[1].partition("+")[0]))
+
+    async def _repository_charts(self, add_on: AddOnConfig) -> list[tuple[str, str]]:
+        output = await self._run(
+            add_on, "helm", "search", "repo", add_on.chart, "--versions", "-ojson"
+        )
+        try:  # Warnings precede the result.
+            rows = decode_json(output.rpartition("\n")[2], list[_SearchResult])
+        except msgspec.DecodeError:
+            raise StepFailed(f"Helm's output is not valid. It is in {self._log}.") from None
+        if found := [(row.app_version, row.version) for row in rows if row.name == add_on.chart]:
+            return found
+        raise StepFailed("Helm did not find the chart. Add its repository with `helm repo add`.")
+
+    async def _registry_charts(self, add_on: AddOnConfig, since: str) -> list[tuple[str, str]]:
+        """Query a registry's charts from the newest back to `since`. Helm cannot list them."""
+        found: dict[str, str] = {}
+        constraint = "*"
+        while True:
+            output = await self._run(
+                add_on, "helm", "show", "chart", add_on.chart, f"--version={constraint}"
+            )
+            fields = dict(re.findall(r'^(appVersion|version): "?([\w.+-]+)', output, re.MULTILINE))
+            chart, app = fields.get("version", ""), fields.get("appVersion", "")
+            if chart in found or not release_prefix(chart):
+                raise StepFailed(f"Helm's output is not valid. It is in {self._log}.")
+            found[chart], constraint = app, f"<{release_prefix(chart)}"
+            if _STABLE.fullmatch(app) and Version.parse(app) <= Version.parse(since):
+                return [(app, chart) for chart, app in found.items()]
+
+    async def _run(self, add_on: AddOnConfig, *argv: str) -> str:
+        result = await commands.run(
+            argv, self._directory, self._environment, add_on.timeout, max_bytes=MAX_OUTPUT_BYTES
+        )
+        # A successful dry run of Helm prints all objects of the release, including its Secrets.
+        output = "" if result.code == 0 and "--dry-run=server" in argv else result.output
+        write_atomic(self._log, f"$ {format_command(argv)}\n{output}\n".encode())
         if result.code != 0:
             reason = result.error or f"it exited with status {result.code}"
             raise StepFailed(
                 f"`{format_command(argv)}` failed: {reason}. Its output is in {self._log}."
             )
+        return result.output

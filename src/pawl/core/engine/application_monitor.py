@@ -21,7 +21,7 @@ from pawl.core.model.events import (
     outages,
 )
 from pawl.core.model.facts import markers
-from pawl.core.model.facts.add_ons import add_on_workloads
+from pawl.core.model.facts.add_ons import add_on_workloads, workloads_of
 from pawl.core.model.outages import Baseline, Coverage, Regression
 from pawl.core.ports.watch import APPLICATION_KINDS
 from pawl.core.verify.availability import probes
@@ -47,7 +47,8 @@ class ApplicationMonitor:
     def __init__(self, group: TaskGroup, run: RunScope, cache: WatchCache) -> None:
         self._group, self._run, self._cache = group, run, cache
         self._recovery_seconds = max(OUTAGE_SECONDS, run.ports.config.policy.recovery_timeout)
-        self._applications = Applications(add_on_workloads(run.ports.config))
+        self._add_ons = set(add_on_workloads(run.ports.config))
+        self._applications = Applications(self._add_ons)
         self._probes = probes.ProbeHealth(run.ports.prober, run.ports.config.probes)
         self._node_steps = [
             s for s in run.plan.steps if s.action.node and not s.action.NON_DISRUPTIVE
@@ -67,6 +68,7 @@ class ApplicationMonitor:
         if not run.cluster.state.api_servers:
             return
         self._is_active = True
+        self._add_ons |= workloads_of(run.ports.config.add_ons, run.cluster.state)
         self._cache.start(self._group, self._on_change)
         self._group.start_soon(self._keep)
         if not any(

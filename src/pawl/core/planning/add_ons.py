@@ -7,23 +7,28 @@ in pawl.yaml are upgraded at the start of the plan, after the last node, or in e
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Literal
+from itertools import pairwise
 
 from msgspec.structs import replace
 
 from pawl.core.model.actions import InstallAddOn, SetAddOnImages, Soak, UpgradeAddOns
-from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS, name_of, release_of, workers
+from pawl.core.model.facts.add_ons import (
+    KUBE_PROXY,
+    KUBEADM_ADD_ONS,
+    name_of,
+    release_of,
+    workers,
+    workloads_of,
+)
 from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.add_ons import AddOnConfig, with_version
-from pawl.core.model.version import Version
+from pawl.core.model.version import Minor, Version
 from pawl.core.planning.draft import Draft
 from pawl.core.preflight import coredns
 from pawl.core.preflight.add_ons import (
-    add_ons_in_scope,
-    is_outdated,
-    pending_releases,
-    releases_before_hop,
+    Schedule,
 )
+from pawl.core.release_data.add_on_path import When
 
 _ROLLING_UPDATE_RISK = "A rolling update replaces the add-on's pods on all nodes."
 
@@ -34,7 +39,7 @@ def plan_kubeadm_add_ons(draft: Draft, target: Version, *, nodes_change: bool) -
     The step is needed if nodes are upgraded to `target` or if kube-proxy is older than `target`.
     kubeadm calls the API through the load balancer, so the step follows the last API server.
     """
-    configured = {a.workload for a in draft.config.add_ons}
+    configured = workloads_of(draft.config.add_ons, draft.state)
     earlier_images = [s.action.old for s in draft.steps if isinstance(s.action, UpgradeAddOns)]
     old = {
         a.workload: a.images
@@ -85,39 +90,66 @@ def roll_back_kubeadm_add_ons(draft: Draft, action: UpgradeAddOns) -> None:
         )
 
 
-def plan_configured_add_ons(draft: Draft, when: Literal["before", "after"]) -> None:
+def plan_configured_add_ons(draft: Draft, when: When) -> None:
     """Add an install step and a soak step to the plan for each add-on in pawl.yaml that is upgraded
     at this stage. `when` is "before" or "after" the rest of the upgrade."""
-    for add_on in add_ons_in_scope(draft.target, draft.config):
-        if (
-            add_on.version
-            and add_on.when == when
-            and is_outdated(add_on, draft.state, draft.target)
-        ):
-            _upgrade(draft, add_on, [add_on.release])
+    for schedule in draft.add_ons:
+        if not _follows_hops(schedule.config) and schedule.config.when == when:
+            _upgrade(draft, schedule, when, Minor.parse(draft.target.kubernetes))
 
 
-def plan_hop_add_ons(draft: Draft, hop: Version, when: Literal["before", "after"]) -> None:
-    """Add the upgrades of the add-ons with `versions` that are due before or after the control
-    plane reaches `hop`. This includes the releases that an interrupted upgrade did not install."""
-    due = releases_before_hop if when == "before" else pending_releases
-    for add_on in draft.config.add_ons:
-        if add_on.versions:
-            running = release_of(draft.state.add_on(add_on.workload))
-            _upgrade(draft, add_on, due(add_on, running, hop.minor_line))
+def plan_hop_add_ons(draft: Draft, hop: Version, when: When) -> None:
+    """Add the add-on upgrades that are due before or after the control plane reaches `hop`. This
+    includes the releases that an interrupted upgrade did not install."""
+    for schedule in draft.add_ons:
+        if _follows_hops(schedule.config):
+            _upgrade(draft, schedule, when, hop.minor_line)
 
 
-def _upgrade(draft: Draft, add_on: AddOnConfig, releases: list[str]) -> None:
-    for release in releases:
-        found = draft.state.add_on(add_on.workload)
+def _follows_hops(add_on: AddOnConfig) -> bool:
+    return bool(add_on.versions or add_on.release)
+
+
+def _refusal(schedule: Schedule, action: InstallAddOn) -> str | None:
+    """Return why an add-on cannot be upgraded to the action's version, or None if it can."""
+    rules, chart = schedule.known.upgrades, schedule.config.chart
+    update = "Run `helm repo update`, or change the add-on's `version` in pawl.yaml."
+    if chart and action.new not in action.charts:
+        return f"No chart in {chart} has the appVersion {action.new}. {update}"
+    if skipped := rules.skipped(Version.parse(action.old), Version.parse(action.new)):
+        remedy = f"Upgrade it to {skipped[0]} first, or list each release in its `versions`."
+        return (
+            f"The upgrade of {schedule.known.name} from {action.old} to {action.new} would skip "
+            f"{', '.join(map(str, skipped))}, which the vendor does not support ({rules.source}). "
+            f"{update if chart else remedy}"
+        )
+    return None
+
+
+def _upgrade(draft: Draft, schedule: Schedule, when: When, minor: Minor) -> None:
+    add_on = schedule.config
+    found = draft.state.add_on(add_on.workload)
+    charts = (found.helm.charts if found and found.helm else None) or {}
+    running = release_of(found)
+    for old, new in pairwise([running, *schedule.pending(running, when, minor)]):
         action = InstallAddOn(
             workload=add_on.workload,
-            old=release_of(found),
-            new=release,
-            install=add_on.install,
-            when=add_on.when,
+            old=old,
+            new=new,
+            install=add_on.command,
+            when=when,
             instances=found.instances if found else 0,
+            hop=str(minor) if _follows_hops(add_on) else "",
+            charts={version: charts[version] for version in (old, new) if version in charts},
+            is_irreversible=not schedule.known.upgrades.downgrade,
         )
+        if found and found.helm and found.helm.chart != name_of(add_on.chart):
+            draft.refuse(
+                f"Helm release {add_on.release} was installed from the chart {found.helm.chart}, "
+                f"not {add_on.chart}. Correct its `chart` in pawl.yaml."
+            )
+        elif problem := _refusal(schedule, action):
+            draft.refuse(problem)
         _install(draft, action)
         draft.add(
             f"{_step_id_prefix(action)}/soak",
@@ -128,7 +160,7 @@ def _upgrade(draft: Draft, add_on: AddOnConfig, releases: list[str]) -> None:
 
 def roll_back_configured_add_on(draft: Draft, action: InstallAddOn) -> None:
     """Add the step that reinstalls the previous release of an add-on configured in pawl.yaml."""
-    _install(draft, replace(action, old=action.new, new=action.old, later=()))
+    _install(draft, replace(action, old=action.new, new=action.old, later=(), hop=""))
 
 
 def _step_id_prefix(action: InstallAddOn) -> str:
@@ -140,11 +172,16 @@ def _install(draft: Draft, action: InstallAddOn) -> None:
         if isinstance(step.action, InstallAddOn) and step.action.workload == action.workload:
             superseded = replace(step.action, later=(*step.action.later, action.new))
             draft.steps[index] = replace(step, action=superseded)
-    command = format_command(with_version(action.install, action.new))
-    dry_runs = "" if action.is_rollback else f", after dry runs with {action.old} and {action.new}"
-    draft.add(
-        f"{_step_id_prefix(action)}/install",
-        action,
-        why=f"Runs this command on the runner{dry_runs}: {command}",
-        risk=_ROLLING_UPDATE_RISK,
-    )
+    version = action.charts.get(action.new, action.new)
+    command = format_command(with_version(action.install, version))
+    found = draft.state.add_on(action.workload)
+    if found and found.helm and found.helm.owner:
+        why = (
+            f"Pauses until you commit {action.describe_chart()} and {found.helm.owner} deploys it."
+        )
+    elif action.charts and action.is_rollback:
+        why = f"Runs `helm rollback` to the last successful revision with version {action.new}."
+    else:
+        checked = "" if action.is_rollback else ", after a dry run"
+        why = f"Runs this command on the runner{checked}: {command}"
+    draft.add(f"{_step_id_prefix(action)}/install", action, why=why, risk=_ROLLING_UPDATE_RISK)

@@ -28,6 +28,7 @@ from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import api_server_stops
 from pawl.core.preflight import interrupted, invariants
+from pawl.core.preflight.add_ons import Schedule
 from pawl.core.scheduling import predict
 from pawl.core.scheduling.step_durations import DurationHistory
 
@@ -67,6 +68,7 @@ class Draft:
     """How long steps took in earlier runs of this cluster."""
     binaries: tuple[Binaries, ...] = ()
     """The checksums of the binaries to install, if already known."""
+    add_ons: tuple[Schedule, ...] = ()
     stored_steps: frozenset[str] = frozenset()
     """The step IDs of a stored plan that is being verified. Its staging steps are planned again
     even if `pawl run --prepare` has completed them."""

@@ -5,9 +5,10 @@ from __future__ import annotations
 
 from itertools import groupby
 
-from pawl.core.model.actions import NodeAction, PointOfNoReturn
+from pawl.core.model.actions import InstallAddOn, NodeAction, PointOfNoReturn
 from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.durations import format_duration
+from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.text import single_line
@@ -54,6 +55,10 @@ def key_facts(plan: Plan) -> list[tuple[str, str]]:
     predicted = (d for d in plan.downtime if d.is_predicted)
     if down := [f"{d.workload} (about {format_duration(d.seconds)})" for d in predicted]:
         facts.append(("App downtime", f"{abbreviate(down)}, per drain"))
+    installs = [s.action for s in plan.steps if isinstance(s.action, InstallAddOn) and s.action.hop]
+    for i, (due, group) in enumerate(groupby(installs, lambda a: f"{a.when} Kubernetes {a.hop}")):
+        versions = ", ".join(f"{name_of(a.workload)} {a.new}" for a in group)
+        facts.append(("" if i else "Add-on path", f"{due}: {versions}"))
     if plan.restarts:
         facts.append(("Restarts", f"per node, at most: {render.restart_counts(plan)}"))
     restarts = [s for s in plan.steps if s.phase == "control-plane" and _has_impact(s)]

@@ -153,6 +153,7 @@ def plan(
         node_groups=facts.moves.node_groups if facts.moves else (),
         experience=experience or {},
         binaries=facts.binaries,
+        add_ons=facts.add_on_schedules(),
         stored_steps=frozenset(s.id for s in as_of.steps) if as_of else frozenset(),
     )
     if evidence and evidence.kubeadm:

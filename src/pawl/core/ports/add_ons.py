@@ -22,3 +22,13 @@ class AddOns(Protocol):
         """Run the add-on's configured install command. Raises `StepFailed` on a nonzero exit
         code."""
         ...
+
+    async def charts(self, add_on: AddOnConfig, since: str) -> list[tuple[str, str]]:
+        """Return (application version, chart version) for the stable charts of a Helm add-on, from
+        the application version `since` on, oldest chart first. Raises `StepFailed`."""
+        ...
+
+    async def roll_back(self, add_on: AddOnConfig, version: str) -> None:
+        """Roll a Helm release back to its last successful revision with this application version.
+        Raises `StepFailed`."""
+        ...

@@ -1,13 +1,20 @@
-"""Selects the add-ons in pawl.yaml that a plan upgrades."""
+"""Selects the add-ons in pawl.yaml that a plan upgrades, and schedules their versions."""
 
 from __future__ import annotations
 
-from pawl.core.model.facts.add_ons import release_of
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+
+from pawl.core.model.facts.add_ons import name_of, workloads_of
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.workloads import HelmRelease
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.settings.config import Config
-from pawl.core.model.version import Minor, has_reached
+from pawl.core.model.version import Minor, Version, has_reached
+from pawl.core.preflight import skew
+from pawl.core.release_data.add_on_matrix import Addon, identify, shipped
+from pawl.core.release_data.add_on_path import Install, When, find_path
 
 
 def add_ons_in_scope(target: Target, config: Config) -> list[AddOnConfig]:
@@ -25,20 +32,64 @@ def add_ons_in_scope(target: Target, config: Config) -> list[AddOnConfig]:
     return [add_on for add_on in config.add_ons if in_scope(add_on)]
 
 
-def is_outdated(add_on: AddOnConfig, state: ClusterState, target: Target) -> bool:
-    """Return whether the add-on is known to run an older release than pawl.yaml specifies."""
-    running = release_of(state.add_on(add_on.workload))
-    return bool(pending_releases(add_on, running, Minor.parse(target.kubernetes)))
+@dataclass(frozen=True, slots=True)
+class Schedule:
+    """The versions of one add-on in pawl.yaml, and when each is due.
+
+    Attributes:
+        known: The add-on's entry in the compatibility matrix.
+        workloads: The workloads that the installations change.
+    """
+
+    config: AddOnConfig
+    known: Addon
+    workloads: Collection[str]
+    installs: Sequence[Install]
+
+    def pending(self, running: str, when: When, minor: Minor) -> list[str]:
+        """Return the versions newer than `running` that are due by the time just before or just
+        after the control plane's upgrade to `minor`, in order."""
+        now = (minor, when == "after")
+        due = dict.fromkeys(i.version for i in self.installs if (i.minor, i.when == "after") <= now)
+        return [version for version in due if has_reached(running, "", version) is False]
 
 
-def pending_releases(add_on: AddOnConfig, running: str, minor: Minor) -> list[str]:
-    """Return the releases newer than `running` to install up to Kubernetes `minor`, in order."""
-    releases = dict.fromkeys(add_on.releases_up_to(minor))
-    return [release for release in releases if has_reached(running, "", release) is False]
+def served_minors(state: ClusterState, target: Target) -> list[Minor]:
+    """Return the Kubernetes minor versions from the one that is served now through the target."""
+    end, span = Minor.parse(target.kubernetes), skew.api_range(state)
+    start = min(span[0], end) if span else end
+    return [Minor(end.major, n) for n in range(start.minor, end.minor)] + [end]
 
 
-def releases_before_hop(add_on: AddOnConfig, running: str, minor: Minor) -> list[str]:
-    """Return the pending releases to install before the API servers are upgraded to `minor`."""
-    if add_on.when == "before":
-        return pending_releases(add_on, running, minor)
-    return pending_releases(add_on, running, minor + -1) if add_on.versions else []
+def schedules(
+    state: ClusterState, target: Target, config: Config, matrix: Sequence[Addon] = ()
+) -> Iterator[Schedule]:
+    """Yield the schedule of each add-on in the upgrade. `matrix` defaults to the built-in one."""
+    for add_on in add_ons_in_scope(target, config):
+        found, minors = state.add_on(add_on.workload), served_minors(state, target)
+        known = (found and identify(matrix or shipped(), found)) or Addon(
+            name=name_of(add_on.workload), description="", images=()
+        )
+        if add_on.release:
+            installs = _helm_installs(add_on, found and found.helm, known, minors)
+        elif add_on.version:
+            minor = minors[0 if add_on.when == "before" else -1]
+            installs = [Install(add_on.target_version, add_on.when, minor)]
+        else:
+            entries = sorted((Minor.parse(key), value) for key, value in add_on.versions.items())
+            installs = [Install(v.removeprefix("v"), add_on.when, minor) for minor, v in entries]
+        yield Schedule(add_on, known, workloads_of([add_on], state), installs)
+
+
+def _helm_installs(
+    add_on: AddOnConfig, helm: HelmRelease | None, known: Addon, minors: list[Minor]
+) -> list[Install]:
+    if helm is None or helm.charts is None or not helm.version:
+        return []
+    running = Version.parse(helm.version)
+    goal = Version.parse(add_on.version) if add_on.version else None
+    if goal and goal <= running:
+        return []
+    path = find_path(known, running, minors, map(Version.parse, helm.charts), goal)
+    # The planner refuses a direct upgrade to an unreachable goal, and names the missing versions.
+    return [Install(str(goal), "before", minors[0])] if path is None else path

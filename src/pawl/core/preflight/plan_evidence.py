@@ -16,6 +16,7 @@ from pawl.core.model.findings import Finding
 from pawl.core.model.plan import SkippedCheck
 from pawl.core.model.release_notes import EvaluatedNote
 from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
+from pawl.core.release_data.add_on_matrix import Addon
 
 
 class PlanEvidence(msgspec.Struct, frozen=True, kw_only=True):
@@ -44,6 +45,8 @@ class PlanEvidence(msgspec.Struct, frozen=True, kw_only=True):
     """The contents of the kubeadm-config ConfigMap, if the cluster has one."""
     inventory: tuple[Finding, ...] = ()
     inventory_unread: tuple[Unread, ...] = ()
+    add_on_matrix: tuple[Addon, ...] = ()
+    """The add-on compatibility data, including the user's files."""
     moves: DrainForecast | None = None
     """The predicted effects of draining the nodes."""
     validated_by: tuple[str, ...] = ()

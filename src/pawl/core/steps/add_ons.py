@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from pawl.core.engine import gate
-from pawl.core.engine.context import Context
+from pawl.core.engine.context import POLL_SECONDS, Context
 from pawl.core.model.actions import InstallAddOn, SetAddOnImages, UpgradeAddOns
 from pawl.core.model.binaries import HostComponent
 from pawl.core.model.conditions import HOLDS, Verdict, Violated
@@ -14,14 +14,14 @@ from pawl.core.model.events import ProxyRolloutStalled
 from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS, name_of, release_of
 from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.plural import abbreviate
-from pawl.core.model.settings.add_ons import AddOnConfig
+from pawl.core.model.settings.add_ons import HELM_RELEASE, AddOnConfig
 from pawl.core.model.similar_findings import describe_unread
 from pawl.core.steps import component, staging
 from pawl.core.steps.executors import performs
 from pawl.core.steps.pod_network import require_pod_network
 
 INSTANCE_POLL_SECONDS = 5.0
-"""Static pods and systemd units are polled slowly, because each poll observes the whole cluster."""
+"""Static pods, units and Helm releases are polled slowly, because each poll lists many objects."""
 
 
 @performs(UpgradeAddOns)
@@ -77,6 +77,19 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
     running = release_of(await _read(ctx, workload))
     if running in action.later:  # The journal was lost.
         return f"{name} already runs {running}."
+    if settings.release:
+        await _deploy_release(action, settings, ctx)
+    else:
+        await _run_command(action, settings, ctx, running)
+    await _wait_for_rollout(ctx, workload)
+    await require_pod_network(ctx)
+    return f"{name} runs {action.new} everywhere."
+
+
+async def _run_command(
+    action: InstallAddOn, settings: AddOnConfig, ctx: Context, running: str
+) -> None:
+    workload, name = action.workload, name_of(action.workload)
     if running == action.old and not action.is_rollback:
         await _wait_for_rollout(ctx, workload)
         for version in (action.old, action.new):
@@ -94,9 +107,53 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
             f"the command that installs {name} {action.new} succeeded, but {workload} runs "
             f"{running or 'an image without a version'}. Check the add-on's `install` in pawl.yaml."
         )
-    await _wait_for_rollout(ctx, workload)
-    await require_pod_network(ctx)
-    return f"{name} runs {action.new} everywhere."
+
+
+async def _deploy_release(action: InstallAddOn, settings: AddOnConfig, ctx: Context) -> None:
+    """Upgrade or roll back a Helm release, unless it already has the new version."""
+    workload = action.workload
+
+    async def is_deployed() -> bool:
+        helm = (await _read(ctx, workload)).helm
+        return helm is not None and (helm.version, helm.status) == (action.new, "deployed")
+
+    async def pending_operation() -> str | None:
+        ctx.safe_point()
+        helm = (await _read(ctx, workload)).helm
+        return (
+            f"Helm release {settings.release} is {helm.status}"
+            if helm and helm.is_pending
+            else None
+        )
+
+    # Helm can outlive a killed pawl process. If Helm was killed too, only a rollback is possible.
+    if not action.is_rollback and (why := await ctx.poll(pending_operation, settings.timeout)):
+        namespace, name = settings.release.split("/")
+        raise StepFailed(
+            f"{why}. If Helm is no longer running, run `helm rollback -n {namespace} {name}`, "
+            "then `pawl run`."
+        )
+    if await is_deployed():
+        return
+    if not action.is_rollback and release_of(await _read(ctx, workload)) == action.old:
+        await _wait_for_rollout(ctx, workload)
+    conditions = [partial(_can_install, action, ctx)]
+    await gate.require(ctx, *conditions)
+    if not action.is_rollback:
+        await ctx.ports.add_ons.install(settings, action.charts[action.new], dry_run=True)
+        ctx.safe_point()
+    ctx.waiting(f"Helm is installing {name_of(workload)} {action.new}.")
+    target = f"{workload} {action.new}"
+    async with gate.destructive(ctx, "install-add-on", target, conditions, on_host=False):
+        if action.is_rollback:
+            await ctx.ports.add_ons.roll_back(settings, action.new)
+        else:
+            await ctx.ports.add_ons.install(settings, action.charts[action.new])
+    if not await is_deployed():
+        raise StepFailed(
+            f"Helm succeeded, but release {settings.release} does not have version {action.new}. "
+            "Check it with `helm history`."
+        )
 
 
 async def _is_managed(ctx: Context, workload: str) -> Verdict:
@@ -117,6 +174,12 @@ async def _can_install(action: InstallAddOn, ctx: Context) -> Verdict:
             "Create a new plan.",
             "fail",
         )
+    if found.helm and (owner := found.helm.owner):
+        return Violated(
+            f"{owner} manages {action.workload}. Commit {action.describe_chart()} to Git, wait "
+            f"until {owner} has deployed it, then run `pawl run`.",
+            "pause",
+        )
     if running == action.new or action.is_rollback or not ctx.timeouts.daemonsets_ready:
         return HOLDS
     is_healthy = found.is_rolled_out(len(ctx.exclusion().dead_nodes))
@@ -127,7 +190,7 @@ def _approved_settings(action: InstallAddOn, ctx: Context) -> AddOnConfig:
     """Return an add-on's settings from pawl.yaml. Raises `StepFailed` if its install command
     differs from the one in the approved plan."""
     for settings in ctx.ports.config.add_ons:
-        if (settings.workload, settings.install) == (action.workload, action.install):
+        if (settings.workload, settings.command) == (action.workload, action.install):
             return settings
     raise StepFailed(
         f"the install command for {action.workload} in pawl.yaml differs from the approved one. "
@@ -188,13 +251,14 @@ async def _wait_for_rollout(ctx: Context, workload: str) -> str:
         add_on = await _read(ctx, workload)
         return None if add_on.is_rolled_out(len(ctx.exclusion().dead_nodes)) else add_on.rolling
 
+    every = INSTANCE_POLL_SECONDS if workload.split("/")[1] == HELM_RELEASE else POLL_SECONDS
     seconds, previous = ctx.timeouts.daemonsets_ready, ""
-    while seconds and (reason := await ctx.poll(blocker, seconds)):
+    while seconds and (reason := await ctx.poll(blocker, seconds, every)):
         await ctx.observe_all()  # A node may have failed during the rollout.
         if reason != previous:
             previous = reason
             continue
-        namespace, kind, name = workload.split("/")
+        namespace, kind, name = reason.partition(": ")[0].split("/")
         remedy = f"Check `kubectl -n {namespace} describe {kind.lower()}/{name}`"
         # The pod on a dead node never terminates, and counts against the DaemonSet's
         # maxUnavailable (kubernetes/kubernetes, pkg/controller/daemon/update.go).

@@ -24,6 +24,18 @@ class SimAddOns(SimPort):
             world.changed("set-images", workload)
 
     async def install(self, add_on: AddOnConfig, version: str, *, dry_run: bool = False) -> None:
+        if add_on.release:
+            version = {chart: app for app, chart in await self.charts(add_on, "")}[version]
+        await self._deploy(add_on, version, dry_run=dry_run)
+
+    async def roll_back(self, add_on: AddOnConfig, version: str) -> None:
+        await self._deploy(add_on, version, dry_run=False)
+
+    async def charts(self, add_on: AddOnConfig, since: str) -> list[tuple[str, str]]:
+        helm = (await self._call_api()).add_ons[add_on.workload].helm
+        return list(helm.charts.items()) if helm and helm.charts else []
+
+    async def _deploy(self, add_on: AddOnConfig, version: str, *, dry_run: bool) -> None:
         await self._process.spend(COMMAND_SECONDS)
         world = await self._call_api()
         found, target = world.add_ons[add_on.workload], f"{add_on.workload} {version}"

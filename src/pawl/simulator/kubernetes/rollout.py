@@ -5,8 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from math import ceil, inf
 
+from msgspec.structs import replace
+
 from pawl.core.model.facts.images import version_of
-from pawl.core.model.facts.workloads import AddOn, Images
+from pawl.core.model.facts.workloads import AddOn, HelmRelease, Images
 
 SECONDS_PER_POD = 12.0
 """The time to replace one pod, as measured for kube-proxy in the lab."""
@@ -24,6 +26,8 @@ class SimAddOn:
     unknown: set[str] = field(default_factory=set)
     """The versions of the simulated add-on for which the install command fails."""
     instances: int = 0
+    helm: HelmRelease | None = None
+    """The Helm release with its available charts. The first image determines its version."""
     max_unavailable: int = 1
     """The number of dead nodes that stall a DaemonSet's rollout."""
 
@@ -54,6 +58,8 @@ class SimAddOn:
             unready=dead + (self.complete_at == inf) if is_daemonset else 0,
             outdated=outdated if is_daemonset else 0,
             instances=self.instances,
+            helm=self.helm
+            and replace(self.helm, version=version_of(self.images[0][1]), charts=None),
         )
 
     def _pods(self, nodes: int) -> int:

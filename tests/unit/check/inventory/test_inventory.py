@@ -31,6 +31,7 @@ from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.findings import Severity, finding
 from pawl.core.model.version import Minor
+from pawl.core.release_data import add_on_matrix
 from pawl.core.release_data.store import default_release_data
 from support.paths import ROOT
 
@@ -38,7 +39,7 @@ from support.paths import ROOT
 
 
 def test_every_row_has_a_source_a_date_and_a_valid_range() -> None:
-    addons = compat.shipped()
+    addons = add_on_matrix.shipped()
     assert len({a.name for a in addons}) == len(addons)
     for addon in addons:
         assert addon.images, addon.name
@@ -52,24 +53,26 @@ def test_every_row_has_a_source_a_date_and_a_valid_range() -> None:
 
 
 def test_no_image_belongs_to_two_addons() -> None:
-    ends = [(end, a.name) for a in compat.shipped() for end in a.images]
+    ends = [(end, a.name) for a in add_on_matrix.shipped() for end in a.images]
     for end, name in ends:
-        found = compat.find(compat.shipped(), [images.parse(f"registry.example/{end}:v1.0.0")])
+        found = compat.find(
+            add_on_matrix.shipped(), [images.parse(f"registry.example/{end}:v1.0.0")]
+        )
         assert found is not None
         assert found.name == name, end
 
 
-def addon(*rows: tuple[str, str, str], **more: object) -> compat.Addon:
-    return compat.Addon(
+def addon(*rows: tuple[str, str, str], **more: object) -> add_on_matrix.Addon:
+    return add_on_matrix.Addon(
         name="thing", description="a thing", images=("thing",), **more,  # type: ignore[arg-type]
         rows=tuple(
-            compat.Row(line=a, oldest=b, newest=c, source="its README", as_of="2026-10-01")
+            add_on_matrix.Row(line=a, oldest=b, newest=c, source="its README", as_of="2026-10-01")
             for a, b, c in rows
         ),
     )  # fmt: skip
 
 
-def hops(what: compat.Addon, version: str, *path: str) -> list[tuple[str, str, str]]:
+def hops(what: add_on_matrix.Addon, version: str, *path: str) -> list[tuple[str, str, str]]:
     return [(h.verdict, h.upgrade_to, h.when) for h in compat.evaluate_hops(what, version, path)]
 
 
@@ -94,12 +97,30 @@ def test_gap_upgrades_after_the_hop_and_missing_support_refers_to_the_vendor() -
     assert "contact the vendor" in last.why
 
 
+@pytest.mark.parametrize(
+    ("name", "version", "path", "expected"),
+    [
+        ("Cilium", "1.18.3", "1.33 1.34", ["1.19 before"]),
+        ("Cilium", "1.13.2", "1.30 1.31", ["1.14, then 1.15, then 1.16, then 1.17 before"]),
+        ("Longhorn", "1.9.1", "1.33 1.34", ["1.10, then 1.11.2 before"]),
+        ("Rook", "1.16.2", "1.32 1.33 1.34", ["1.17.2 before", "1.18.3 before"]),
+        ("Karpenter", "0.37.0", "1.30 1.31 1.32", ["1.0.5 before", "1.2 before"]),
+    ],
+)
+def test_advice_skips_no_required_version(
+    name: str, version: str, path: str, expected: list[str]
+) -> None:
+    own = [{"name": name, "description": "keeps the vendor's limits", "images": ["x"]}]
+    (known,) = (a for a in compat.merged(own, "addons.yaml") if a.name == name)
+    assert [hop.advice for hop in compat.evaluate_hops(known, version, path.split())] == expected
+
+
 def test_vendor_statement_determines_the_verdict() -> None:
     def verdict(**more: object) -> str:
-        row = compat.Row(
+        row = add_on_matrix.Row(
             line="1", oldest="1.20", newest="1.30", source="s", as_of="2026-01-01", **more
         )  # type: ignore[arg-type]
-        what = compat.Addon(name="t", description="t", images=("t",), rows=(row,))
+        what = add_on_matrix.Addon(name="t", description="t", images=("t",), rows=(row,))
         return compat.evaluate_hops(what, "1.0.0", ("1.30", "1.31"))[0].verdict
 
     assert verdict() == "unsupported"
@@ -287,7 +308,7 @@ def test_findings_describe_the_breakage_and_the_remedy() -> None:
     assert "excludes 1.37" in chart.message
     assert found.exit_code == 2
     moves = [(h.minor, h.upgrade_to, h.when) for h in client(found, "cert-manager").hops]
-    assert moves == [("1.36", "1.21", "before"), ("1.37", "", "")]
+    assert moves == [("1.36", "1.20, then 1.21", "before"), ("1.37", "", "")]
 
 
 def test_call_by_a_shared_service_account_is_one_finding() -> None:
@@ -340,11 +361,11 @@ def test_finding_shared_by_several_workloads_is_one_line(
 def test_questions_are_addressed_to_the_owner() -> None:
     found = build(facts=msgspec.structs.replace(
         FACTS,
-        workloads=(workload("cert", "cert-manager", "cert-manager-controller:v1.9.1"),
+        workloads=(workload("cert", "cert-manager", "cert-manager-controller:v1.1.1"),
                    *FACTS.workloads[2:3]),
     ))  # fmt: skip
     assert found.questions == (
-        "team-platform: which release of cert-manager 1.9.1 (Deployment cert/cert-manager) "
+        "team-platform: which release of cert-manager 1.1.1 (Deployment cert/cert-manager) "
         "supports Kubernetes 1.36?",
         "Deployment web/helper may call the API (get ingresses of extensions): who owns it?",
     )

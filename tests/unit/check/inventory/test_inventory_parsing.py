@@ -14,7 +14,7 @@ from pawl.check.inventory.facts import Binding, InventoryFacts, Role, Rule, Subj
 from pawl.check.ownership import owner_of
 from pawl.core.formats import go_build_info
 from pawl.core.model.version import Version
-from pawl.core.release_data import corefile
+from pawl.core.release_data import add_on_matrix, corefile
 from support.go_binaries import MODULES, elf, inline, pointer_build_info
 
 # -- images ----------------------------------------------------------------------------------
@@ -351,5 +351,5 @@ def test_table_names_its_source_and_is_in_order() -> None:
     ],
 )
 def test_operator_is_recognized_by_its_image(image: str, name: str | None) -> None:
-    found = compat.find(compat.shipped(), [images.parse(image)])
+    found = compat.find(add_on_matrix.shipped(), [images.parse(image)])
     assert (found and found.name) == name

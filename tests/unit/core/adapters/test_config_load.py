@@ -391,6 +391,17 @@ def test_hooks_need_unique_names_and_a_command(
     assert sorted(e.split(":")[0] for e in errors) == ["hooks[1].command", "hooks[1].name"]
 
 
+def test_helm_add_on_needs_only_a_release_and_a_chart(
+    valid_config: dict[str, Any], tmp_path: Path
+) -> None:
+    valid_config["add_ons"] = [{"release": "net/cni", "chart": "oci://example.org:5000/charts/cni"}]
+    assert load(valid_config, tmp_path).add_ons[0].workload == "net/Release/cni"
+    valid_config["add_ons"] = [{"release": "net/--wait", "chart": "-f/x", "install": ["make"]}]
+    assert [problem.split(":")[0] for problem in problems(valid_config, tmp_path)] == [
+        f"add_ons[0].{key}" for key in ("release", "chart", "install")
+    ]
+
+
 def test_all_add_on_errors_are_reported(valid_config: dict[str, Any], tmp_path: Path) -> None:
     cni = {
         "workload": "kube-system/DaemonSet/cni",
@@ -398,11 +409,11 @@ def test_all_add_on_errors_are_reported(valid_config: dict[str, Any], tmp_path: 
         "install": ["kubectl", "apply", "-f", "cni-{version}.yaml"],
         "dry_run": ["--dry-run=server"],
     }
-    assert load({**valid_config, "add_ons": [cni]}, tmp_path).add_ons[0].release == "2.0.0"
+    assert load({**valid_config, "add_ons": [cni]}, tmp_path).add_ons[0].target_version == "2.0.0"
     bad = {"workload": "a/../cni", "version": "latest", "install": ["make"], "dry_run": []}
     errors = problems({**valid_config, "add_ons": [cni, bad]}, tmp_path)
     assert [problem.split(":")[0] for problem in errors] == [
-        f"add_ons[1].{key}" for key in ("workload", "workload", "version", "install", "dry_run")
+        f"add_ons[1].{key}" for key in ("workload", "version", "workload", "install", "dry_run")
     ]
 
 

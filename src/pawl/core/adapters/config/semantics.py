@@ -329,6 +329,14 @@ def _add_on_problems(add_ons: list[Any]) -> Iterator[str]:
             yield f'add_ons[{index}].versions: quote the Kubernetes versions, as in "1.30"'
         with contextlib.suppress(msgspec.ValidationError):
             add_on, at = convert(each, AddOnConfig), f"add_ons[{index}]"
+            if (name := name_of(add_on.workload)) in names:
+                yield f"{at}.workload: `{name}` is listed twice; remove one entry"
+            names.add(name)
+            if add_on.version and parse_reported_version(add_on.version) != add_on.target_version:
+                yield f"{at}.version: `{add_on.version}` is not a release version, such as 1.18.3"
+            if add_on.release or add_on.chart:
+                yield from _helm_problems(at, add_on)
+                continue
             if (
                 not _WORKLOAD.fullmatch(add_on.workload)
                 and add_on.workload != CLOUD_CONTROLLER_UNIT
@@ -338,15 +346,10 @@ def _add_on_problems(add_ons: list[Any]) -> Iterator[str]:
                     "DaemonSet, "
                     "Deployment, StatefulSet or static Pod, such as kube-system/DaemonSet/cilium"
                 )
-            if (name := name_of(add_on.workload)) in names:
-                yield f"{at}.workload: `{name}` is listed twice; remove one entry"
-            names.add(name)
             if bool(add_on.version) == bool(add_on.versions):
                 yield f"{at}: set either `version` or `versions`"
             elif add_on.versions:
                 yield from _add_on_version_problems(f"{at}.versions", add_on.versions)
-            elif parse_reported_version(add_on.version) != add_on.release:
-                yield f"{at}.version: `{add_on.version}` is not a release version, such as 1.18.3"
             if not any(VERSION in word for word in add_on.install):
                 yield (
                     f"{at}.install: does not contain {VERSION}, so pawl could not roll back to the "
@@ -354,6 +357,17 @@ def _add_on_problems(add_ons: list[Any]) -> Iterator[str]:
                 )
             if not add_on.dry_run:
                 yield f"{at}.dry_run: is empty; list the arguments that make the command a dry run"
+
+
+def _helm_problems(at: str, add_on: AddOnConfig) -> Iterator[str]:
+    if not re.fullmatch(r"[a-z0-9][a-z0-9-]*/[a-z0-9][a-z0-9.-]*", add_on.release):
+        yield f"{at}.release: `{add_on.release}` is not NAMESPACE/NAME, such as kube-system/cilium"
+    if not re.fullmatch(r"(oci://[\w.:/-]+|\w[\w.-]*)/[\w.-]+", add_on.chart):
+        yield f"{at}.chart: must be REPOSITORY/NAME, such as cilium/cilium, or an oci:// URL"
+    default = AddOnConfig(release=add_on.release)
+    for key in ("workload", "versions", "install", "dry_run", "when"):
+        if getattr(add_on, key) != getattr(default, key):
+            yield f"{at}.{key}: does not apply to a Helm release; remove it"
 
 
 def _add_on_version_problems(at: str, versions: Mapping[str, str]) -> Iterator[str]:

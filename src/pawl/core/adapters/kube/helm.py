@@ -1,8 +1,8 @@
 """Reads Helm 3 releases, which are stored as one Secret or ConfigMap per revision.
 
 pawl lists only metadata, filtered by Helm's label, and fetches revisions individually, because
-listing full releases has crashed API servers (helm#8977). The decoder skips values and templates,
-so they are never decoded, logged or stored.
+listing full releases has crashed API servers (helm#8977). The decoder skips templates. Values are
+decoded only for the releases in pawl.yaml, and are never logged or stored.
 """
 
 from __future__ import annotations
@@ -67,10 +67,11 @@ class _Hook(msgspec.Struct):
 
 
 class Release(msgspec.Struct):
-    """One stored revision of a Helm release. Its manifests may contain Secrets and are not kept."""
+    """One stored revision of a Helm release. It may contain secrets and is not kept."""
 
     info: _Info | None = None
     stored_chart: _Chart | None = msgspec.field(name="chart", default=None)
+    values: msgspec.Raw = msgspec.field(name="config", default=msgspec.Raw(b"null"))
     manifest: str = ""
     hooks: tuple[_Hook, ...] | None = None
 
@@ -112,6 +113,18 @@ async def revisions(client: KubeClient, storage: Storage) -> list[Revision]:
     async for page in client.pages(path, _Stored, selector, accept=METADATA_LIST):
         found += (revision for item in page if (revision := _revision(storage, item.metadata)))
     return found
+
+
+async def history(client: KubeClient, release: str) -> list[Revision]:
+    """Return the revisions of the release "NAMESPACE/NAME", newest first. Raises PawlError."""
+    namespace, name = release.split("/")
+    selector = {"labelSelector": f"owner=helm,name={name}"}
+    found: list[Revision] = []
+    for storage in STORAGES:
+        path = f"/api/v1/namespaces/{segment(namespace)}/{PATHS[storage]}"
+        async for page in client.pages(path, _Stored, selector, accept=METADATA_LIST):
+            found += (r for item in page if (r := _revision(storage, item.metadata)))
+    return sorted(found, key=lambda revision: -revision.number)
 
 
 def _revision(storage: Storage, stored: BriefMeta) -> Revision | None:

@@ -12,6 +12,7 @@ from typing import Protocol, TypeVar
 import msgspec
 
 from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.helm_add_ons import read_release
 from pawl.core.adapters.kube.mirror_pods import read_static_add_ons
 from pawl.core.adapters.kube.objects import LeaseObject, WorkloadObject
 from pawl.core.adapters.kube.pods import CORDONED_BY
@@ -25,6 +26,7 @@ from pawl.core.model.kube.api_pods import PlacedPod
 from pawl.core.model.kube.facts import ZONE
 from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.kube.owners import top_level_owner
+from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.settings.machines import ApiWorker, GroupHost, HostConfig
 from pawl.core.model.version import parse_reported_version
 from pawl.core.ports.lease import LEASES
@@ -89,8 +91,15 @@ def _holders(leases: Iterable[LeaseObject]) -> dict[str, str]:
 class KubeReader:
     """Reads cluster state from the Kubernetes API. A failed request does not affect the others."""
 
-    def __init__(self, client: KubeClient, add_ons: Sequence[str] = ()) -> None:
-        """Create the reader. `add_ons` names the workloads to report as cluster add-ons too."""
+    def __init__(
+        self,
+        client: KubeClient,
+        add_ons: Sequence[str] = (),
+        configured: Sequence[AddOnConfig] = (),
+    ) -> None:
+        """Create the reader. `add_ons` names the workloads to report as cluster add-ons too, and
+        `configured` is the section of pawl.yaml that names the Helm releases."""
+        self._releases = [add_on for add_on in configured if add_on.release]
         self._client, self._add_ons = client, add_ons
         self._refreshes: SharedCall[KubeFacts] = SharedCall(MAX_CONCURRENT_NODE_LISTS)
 
@@ -138,6 +147,12 @@ class KubeReader:
         )
         pod_counts = Counter(p.node for p in pods if not p.finished)
         by_kind = dict(zip(WORKLOAD_KINDS, sets, strict=True))
+        releases = [
+            await read_source(
+                f"Helm release {a.release}", read_release(self._client, a, by_kind), None
+            )
+            for a in self._releases
+        ]
         return KubeFacts(
             nodes=_nodes(nodes, pod_counts, hosts),
             budgets=tuple(map(_budget, budgets)),
@@ -148,7 +163,7 @@ class KubeReader:
                 for o in objects
                 if f"{o.metadata.namespace}/{kind}/{o.metadata.name}" in self._add_ons
             )
-            + tuple(static),
+            + tuple(filter(None, (*static, *releases))),
             leases=_holders(leaders),
             unread=tuple(unread),
         )

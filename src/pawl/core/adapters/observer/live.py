@@ -88,7 +88,7 @@ class LiveObserver:
         self._hosts = hosts
         self._etcd = etcd
         self._client = kube
-        self._kube = KubeReader(kube, add_on_workloads(config))
+        self._kube = KubeReader(kube, add_on_workloads(config), config.add_ons)
         self._balancer = balancer
         self._clock = clock
         self._host_limit = asyncio.Semaphore(MAX_CONCURRENT_HOSTS)

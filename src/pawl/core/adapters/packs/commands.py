@@ -30,6 +30,8 @@ async def run(
     env: Mapping[str, str],
     timeout: float,
     grace: float = GRACE_SECONDS,
+    *,
+    max_bytes: int = MAX_OUTPUT_BYTES,
 ) -> CommandResult:
     """Run a command and return its exit code and output.
 
@@ -60,7 +62,7 @@ async def run(
         with contextlib.suppress(anyio.ClosedResourceError, anyio.EndOfStream):
             async for chunk in process.stdout:
                 output.extend(chunk)
-                del output[:-MAX_OUTPUT_BYTES]
+                del output[:-max_bytes]
 
     problem = ""
     try:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from typing import Literal
 
+from msgspec import field
 from msgspec.structs import replace
 
 from pawl.core.model.actions.action import Action
 from pawl.core.model.facts import add_ons
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.workloads import AddOn, Images
-from pawl.core.model.names import Name, VersionText, WorkloadName
+from pawl.core.model.names import Name, OptionalVersion, VersionText, WorkloadName
 from pawl.core.model.version import Version
 
 SECONDS_PER_POD = 12.0
@@ -19,7 +20,9 @@ SECONDS_PER_POD = 12.0
 
 def _rollout_seconds(workload: str, state: ClusterState) -> float:
     """Estimate the seconds of a rolling update. A DaemonSet is updated one node at a time."""
-    return SECONDS_PER_POD * (len(state.nodes) if workload.split("/")[1] == "DaemonSet" else 1)
+    found = state.add_on(workload)
+    names = found.helm.workloads if found and found.helm else (workload,)
+    return SECONDS_PER_POD * (len(state.nodes) if any("/DaemonSet/" in n for n in names) else 1)
 
 
 class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
@@ -98,7 +101,8 @@ class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
 
     `install` is the approved command from pawl.yaml, with the placeholder `{version}`. `later`
     lists the versions that later steps of the plan install. `instances` is `AddOn.instances` at
-    planning time.
+    planning time. `hop` is the Kubernetes minor version that `when` refers to, if any. For a Helm
+    release, `charts` maps `old` and `new` to chart versions.
     """
 
     SECONDS = 10.0
@@ -111,6 +115,14 @@ class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
     when: Literal["before", "after"]
     later: tuple[VersionText, ...] = ()
     instances: int = 0
+    hop: OptionalVersion = ""
+    charts: dict[VersionText, VersionText] = field(default_factory=dict)
+    is_irreversible: bool = False
+
+    def describe_chart(self) -> str:
+        """Name the chart version that installs `new`."""
+        chart = self.charts.get(self.new)
+        return f"chart version {chart}" if chart else f"the chart for version {self.new}"
 
     def is_applied(self, state: ClusterState) -> bool:
         """Return whether the add-on runs the version of this step or of a later step."""
@@ -133,6 +145,9 @@ class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
         found = state.add_on(self.workload)
         if found is None:
             return state
+        if found.helm:
+            helm = replace(found.helm, version=self.new)
+            return add_ons.with_add_on(state, replace(found, helm=helm, rolling=""))
         new = add_ons.at_release(found.images, self.new)
         return add_ons.with_add_on(state, replace(found, images=new, rolling=""))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Literal
 
 from msgspec.structs import replace
@@ -18,6 +18,7 @@ from pawl.core.model.facts.images import (
     version_of,
 )
 from pawl.core.model.facts.workloads import AddOn, Images
+from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import CLOUD_CONTROLLER
 from pawl.core.model.version import Version
@@ -40,6 +41,12 @@ def add_on_workloads(config: Config) -> tuple[str, ...]:
     return (*kubeadm, *(own.workload for own in config.add_ons))
 
 
+def workloads_of(add_ons: Iterable[AddOnConfig], state: ClusterState) -> set[str]:
+    """Return the workloads that these add-ons consist of."""
+    names = {add_on.workload for add_on in add_ons}
+    return names.union(*(a.helm.workloads for a in state.add_ons if a.helm and a.workload in names))
+
+
 def name_of(workload: str) -> str:
     """Return the short name of an add-on's workload, such as "cilium" for
     "kube-system/DaemonSet/cilium"."""
@@ -47,7 +54,9 @@ def name_of(workload: str) -> str:
 
 
 def release_of(add_on: AddOn | None) -> str:
-    """Return the version in the image tag of the add-on's first container, or ""."""
+    """Return a Helm release's application version, the first container's image version, or ""."""
+    if add_on and add_on.helm:
+        return add_on.helm.version
     return version_of(add_on.images[0][1]) if add_on and add_on.images else ""
 
 

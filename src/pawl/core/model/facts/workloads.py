@@ -44,6 +44,34 @@ Images = tuple[tuple[str, str], ...]
 """The (container, image) pairs of a workload, in the order of its pod template."""
 
 
+class HelmRelease(Fact, frozen=True, kw_only=True):
+    """The details of an add-on that is a Helm release.
+
+    Attributes:
+        version: The application's version, or "" if it is unknown.
+        status: The status of the latest revision, such as "failed" or "pending-upgrade".
+        owner: The GitOps tool that deploys the release, or "".
+        workloads: The release's workloads, as "NAMESPACE/KIND/NAME".
+        pins_image: Whether the release's values contain the current image tag.
+        has_crds: Whether the chart has a `crds/` directory, which Helm never upgrades.
+        charts: The chart version for each available application version. Only planning lists them.
+    """
+
+    chart: str
+    version: str
+    status: str = "deployed"
+    owner: str = ""
+    workloads: tuple[str, ...] = ()
+    pins_image: bool = False
+    has_crds: bool = False
+    charts: dict[str, str] | None = None
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether a Helm operation is in progress or was killed."""
+        return self.status.startswith("pending")
+
+
 class AddOn(Fact, frozen=True, kw_only=True):
     """An add-on that an upgrade changes, such as "kube-system/DaemonSet/kube-proxy".
 
@@ -60,6 +88,7 @@ class AddOn(Fact, frozen=True, kw_only=True):
     unready: int = 0
     outdated: int = 0
     instances: int = 0
+    helm: HelmRelease | None = None
 
     def is_rolled_out(self, dead_nodes: int) -> bool:
         """Return whether the rollout is complete, except for one pod on each dead node."""

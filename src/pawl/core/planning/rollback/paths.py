@@ -13,7 +13,13 @@ from itertools import takewhile
 import msgspec
 from msgspec.structs import replace
 
-from pawl.core.model.actions import BackupEtcd, PublishTemplate, ReplaceMachine, UpdateKubeadmConfig
+from pawl.core.model.actions import (
+    BackupEtcd,
+    InstallAddOn,
+    PublishTemplate,
+    ReplaceMachine,
+    UpdateKubeadmConfig,
+)
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, RollbackPath, Step
 from pawl.core.model.run_state import RunState
@@ -65,6 +71,9 @@ def with_rollback_paths(steps: Sequence[Step], state: ClusterState) -> tuple[Ste
             path = restores[0].path if restores else rollback.path
         elif isinstance(step.action, PublishTemplate):
             path = _PREVIOUS_IMAGE
+        elif isinstance(step.action, InstallAddOn) and step.action.is_irreversible:
+            how = f"{step.action.workload} cannot be downgraded, and a rollback does not change it."
+            path = RollbackPath(name="none", description=how)
         annotated.append(replace(step, rollback=path))
     return tuple(annotated)
 

@@ -125,7 +125,7 @@ def _kubernetes_rollback(action: Action, state: ClusterState) -> StepRollback | 
         case UpgradeAddOns() if changed := action.changed(state):
             names = " and ".join(map(name_of, changed))
             return _available("old-add-on", f"The previous images of {names} are restored.")
-        case InstallAddOn() if action.is_applied(state):
+        case InstallAddOn() if action.is_applied(state) and not action.is_irreversible:
             how = f"{name_of(action.workload)} is rolled back to {action.old} by its installer."
             return _available("old-add-on", how)
     return None

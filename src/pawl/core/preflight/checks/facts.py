@@ -21,6 +21,7 @@ from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Version
 from pawl.core.preflight import skew
+from pawl.core.preflight.add_ons import Schedule, schedules
 from pawl.core.preflight.excluded_workers import Exclusion
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.store import ReleaseData, default_release_data
@@ -45,6 +46,10 @@ class Facts:
     """The checksums of the binaries that the plan installs or may roll back to, if known."""
     excluded: Exclusion = field(default_factory=Exclusion)
     """The workers that have been removed from `state`."""
+
+    def add_on_schedules(self) -> tuple[Schedule, ...]:
+        matrix = self.evidence.add_on_matrix if self.evidence else ()
+        return tuple(schedules(self.state, self.target, self.config, matrix))
 
     def flags_at(self, host: str, component: str) -> str:
         """Return the "host:file" location of a component's flags, for `Finding.where`.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pawl.core.model.facts import stacked
-from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
+from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, workloads_of
 from pawl.core.model.facts.images import FROZEN_REGISTRY, REGISTRY, registry_of
 from pawl.core.model.findings import Finding, finding
 from pawl.core.model.version import Minor
@@ -88,7 +88,7 @@ def required_tools(facts: Facts) -> Iterator[Finding]:
 def coredns_migration(facts: Facts) -> Iterator[Finding]:
     """Warn if the plan leaves CoreDNS unchanged because kubeadm would fail to migrate it."""
     found = facts.state.add_on(coredns.WORKLOAD)
-    configured = any(add_on.workload == coredns.WORKLOAD for add_on in facts.config.add_ons)
+    configured = coredns.WORKLOAD in workloads_of(facts.config.add_ons, facts.state)
     if not facts.touches_nodes or found is None or found.externally_managed or configured:
         return
     if obstacle := coredns.migration_obstacle(facts.state, Minor.parse(facts.target.kubernetes)):

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.model.facts import markers
-from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
+from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, workloads_of
 from pawl.core.model.findings import Finding, finding
 from pawl.core.preflight import interrupted
 from pawl.core.preflight.add_ons import add_ons_in_scope
@@ -67,7 +67,9 @@ def obstacles(facts: Facts) -> Iterator[Finding]:
 
 def _kubeadm_upgrades(facts: Facts, workload: str) -> bool:
     """Return whether the plan lets kubeadm upgrade this workload (CoreDNS or kube-proxy)."""
-    if workload not in KUBEADM_ADD_ONS or any(a.workload == workload for a in facts.config.add_ons):
+    if workload not in KUBEADM_ADD_ONS or workload in workloads_of(
+        facts.config.add_ons, facts.state
+    ):
         return False
     add_on = facts.state.add_on(workload)
     return facts.touches_nodes and add_on is not None and not add_on.externally_managed
@@ -75,7 +77,7 @@ def _kubeadm_upgrades(facts: Facts, workload: str) -> bool:
 
 def _reported_elsewhere(facts: Facts, moves: DrainForecast, workload: str) -> bool:
     """Return whether an unhealthy workload is already reported by a more specific finding."""
-    if any(a.workload == workload for a in add_ons_in_scope(facts.target, facts.config)):
+    if workload in workloads_of(add_ons_in_scope(facts.target, facts.config), facts.state):
         return True  # PAWL-N012
     if any(
         o.code in ("PAWL-W103", "PAWL-W109", "PAWL-W122") and o.workload == workload

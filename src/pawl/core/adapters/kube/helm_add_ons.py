@@ -1,0 +1,127 @@
+"""Reads a Helm release and its workloads as one add-on."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from pawl.core.adapters.kube import helm
+from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.objects import WorkloadObject
+from pawl.core.adapters.kube.paths import object_path
+from pawl.core.adapters.kube.rollouts import as_add_on
+from pawl.core.model.facts.add_ons import name_of, release_of
+from pawl.core.model.facts.images import version_of
+from pawl.core.model.facts.workloads import AddOn, HelmRelease
+from pawl.core.model.json_input import decode_json
+from pawl.core.model.kube.api_common import MetaPart
+from pawl.core.model.settings.add_ons import AddOnConfig
+from pawl.core.model.version import release_prefix
+from pawl.core.release_data.add_on_matrix import shipped
+
+_ARGO_CD = "argocd.argoproj.io/"
+_FLUX = {"helm.toolkit.fluxcd.io/name", "kustomize.toolkit.fluxcd.io/name"}
+
+
+async def read_release(
+    client: KubeClient, config: AddOnConfig, workloads: Mapping[str, Sequence[WorkloadObject]]
+) -> AddOn | None:
+    """Return the add-on of a Helm release, or None if it is not installed. Raises PawlError.
+
+    The version is the `appVersion` of the latest revision, even a failed one, so that a partial
+    upgrade can be rolled back. For a GitOps tool's release, it is the version of the workloads.
+
+    Args:
+        workloads: All workloads of the cluster, by kind.
+    """
+    every = [(as_add_on(kind, o), o.metadata) for kind in workloads for o in workloads[kind]]
+    own = [(part, meta) for part, meta in every if _is_in_release(meta, config.release)]
+    parts, chart = [part for part, _ in own], name_of(config.chart)
+    if not any(_product_version(chart, part) for part in parts):  # An operator creates them.
+        parts += [p for p, meta in every if meta.controller and _product_version(chart, p)]
+    owners = {await _gitops_owner(client, part.workload, meta) for part, meta in own}
+    if owner := max(owners, default=""):
+        versions = [_product_version(chart, part) for part in parts]
+        versions += [(m.labels or {}).get("app.kubernetes.io/version", "") for _, m in own]
+        known = filter(None, map(release_prefix, [*versions, *map(release_of, parts)]))
+        release = HelmRelease(chart=chart, version=next(known, ""), owner=owner)
+    else:
+        revisions = await helm.history(client, config.release)
+        if not revisions or revisions[0].status.startswith("uninstall"):
+            return None
+        stored = await helm.fetch(client, revisions[0])
+        metadata = stored.chart
+        version = release_prefix(metadata.app_version)
+        release = HelmRelease(
+            chart=metadata.name,
+            version=version,
+            status=revisions[0].status,
+            pins_image=bool(version) and _pins_image(decode_json(bytes(stored.values)), version),
+            has_crds=bool(metadata.crds),
+        )
+    return _combine(config.workload, release, parts)
+
+
+def _combine(workload: str, release: HelmRelease, parts: Sequence[AddOn]) -> AddOn:
+    blockers = [
+        f"{part.workload}: it runs {version} instead of {release.version}"
+        for part in parts
+        if (version := _product_version(release.chart, part)) not in ("", release.version)
+    ]
+    blockers += [p.rolling for p in parts if p.rolling and not (p.unready or p.outdated)]
+    # Dead nodes can explain the missing pods of DaemonSets, but none of the blockers above.
+    daemonsets = [] if blockers else [part for part in parts if part.rolling]
+    return AddOn(
+        workload=workload,
+        images=tuple(image for part in parts for image in part.images),
+        rolling="; ".join(dict.fromkeys([*blockers, *(p.rolling for p in parts if p.rolling)])),
+        unready=max((part.unready for part in daemonsets), default=0),
+        outdated=max((part.outdated for part in daemonsets), default=0),
+        helm=replace(release, workloads=tuple(part.workload for part in parts)),
+    )
+
+
+def _product_version(chart: str, part: AddOn) -> str:
+    """Return the version of the workload's image of the chart's product, or "" if it has none."""
+    known = [addon for addon in shipped() if chart in addon.charts]
+    images = (image for _, image in part.images if any(a.has_image(image) for a in known))
+    return release_prefix(version_of(next(images, "")))
+
+
+def _is_in_release(meta: MetaPart, release: str) -> bool:
+    """Return whether Helm or Argo CD deployed an object as part of "NAMESPACE/NAME"."""
+    annotations, labels = meta.annotations or {}, meta.labels or {}
+    if name := annotations.get("meta.helm.sh/release-name"):
+        return release == f"{annotations.get('meta.helm.sh/release-namespace')}/{name}"
+    names = (
+        annotations.get(f"{_ARGO_CD}tracking-id", "").partition(":")[0].rpartition("_")[2],
+        labels.get(f"{_ARGO_CD}instance"),
+        labels.get("app.kubernetes.io/instance"),
+    )
+    return not meta.controller and any(release == f"{meta.namespace}/{n}" for n in names if n)
+
+
+async def _gitops_owner(client: KubeClient, workload: str, meta: MetaPart) -> str:
+    keys = {*(meta.labels or ()), *(meta.annotations or ())}
+    if keys & _FLUX:
+        return "Flux"
+    if keys & {f"{_ARGO_CD}tracking-id", f"{_ARGO_CD}instance"}:
+        return "Argo CD"
+    if "app.kubernetes.io/instance" not in keys:
+        return ""
+    # Argo CD 2 tracks objects with this label, which many charts also set.
+    found = await client.find(object_path(*workload.split("/")), dict[str, Any]) or {}
+    fields = found.get("metadata", {}).get("managedFields") or ()
+    return "Argo CD" if any(f.get("manager", "").startswith("argocd-") for f in fields) else ""
+
+
+def _pins_image(values: object, version: str) -> bool:
+    """Return whether Helm values contain an image tag or an image reference with this version."""
+    return isinstance(values, dict) and any(
+        release_prefix(value if key.lower().endswith("tag") else version_of(value)) == version
+        if isinstance(value, str)
+        else _pins_image(value, version)
+        for key, value in values.items()
+    )

@@ -1,0 +1,192 @@
+"""Upgrade paths of add-ons across Kubernetes versions, and add-ons that are Helm releases."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from itertools import count
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from pawl.app.helm_charts import with_charts
+from pawl.app.plan import Goal, plan, plan_with_state
+from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts.add_ons import at_release
+from pawl.core.model.facts.workloads import HelmRelease
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.add_ons import AddOnConfig
+from pawl.core.report.runbook import render_runbook
+from pawl.simulator import dry_run
+from pawl.simulator.cluster import SimCluster
+from pawl.simulator.kubernetes.rollout import SimAddOn
+from pawl.simulator.virtual import run_virtual
+from support.sim.add_ons import CILIUM, with_add_ons
+from support.sim.harness import (
+    RUN,
+    Crash,
+    CrashAtEachEffect,
+    build_plan,
+    plan_with_checksums,
+    resume,
+    run_plan,
+    virtual,
+)
+
+RELEASES = {
+    "cilium": "1.16.5 1.17.1 1.17.9 1.18.3 1.19.4 1.20.2",
+    "cert-manager": "1.14.7 1.15.5 1.16.5 1.17.4 1.18.2 1.19.1 1.20.0",
+    "longhorn": "1.7.3 1.8.2 1.9.2 1.10.2 1.11.2 1.11.3 1.12.1",
+}
+ADD_ONS_ONLY = Goal(kubernetes="1.31.0", etcd="keep")
+
+
+def new_cluster() -> SimCluster:
+    return SimCluster(elections=None, etcd=1, control_planes=1, workers=2, kubernetes="1.31.0")
+
+
+def add_release(
+    cluster: SimCluster, name: str, goal: str = "", available: str = "", **helm: Any
+) -> SimAddOn:
+    """Install the first available version. The chart of version 1.2.3 has the version 41.2.3."""
+    versions = (available or RELEASES[name]).split()
+    config = AddOnConfig(release=f"system/{name}", chart=f"vendor/{name}", version=goal)
+    release = HelmRelease(chart=name, version="", charts={v: f"4{v}" for v in versions}, **helm)
+    add_on = SimAddOn(config.workload, (("main", f"{name}:v{versions[0]}"),), helm=release)
+    cluster.world.add_ons[config.workload] = add_on
+    cluster.config = replace(cluster.config, add_ons=(*cluster.config.add_ons, config))
+    return add_on
+
+
+async def plan_to_1_34(cluster: SimCluster) -> Plan:
+    state = await with_charts(cluster.session(), cluster.state(), None)
+    between = {"1.32": "1.32.0", "1.33": "1.33.0"}
+    return plan_with_checksums(state, Target(kubernetes="1.34.0"), cluster.config, releases=between)
+
+
+def installed(cluster: SimCluster) -> list[str]:
+    return [c.target.split()[1] for c in cluster.world.changes if c.verb == "install-add-on"]
+
+
+@virtual
+async def test_old_add_ons_stay_supported_from_1_31_to_1_34() -> None:
+    vendor_ranges = {
+        "cilium": {17: (29, 32), 18: (30, 33), 19: (32, 35)},
+        "cert-manager": {14: (24, 31), 15: (25, 32), 16: (25, 32),
+                         17: (29, 33), 18: (29, 33), 19: (31, 35)},
+        "longhorn": {7: (30, 32), 8: (31, 33), 9: (31, 33), 10: (30, 33), 11: (32, 35)},
+    }  # fmt: skip
+    cluster = new_cluster()
+    for name, versions in RELEASES.items():
+        add_release(cluster, name, available=versions.removeprefix("1.16.5"))
+    upgrade = await plan_to_1_34(cluster)
+    result = await run_plan(cluster, upgrade)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+
+    lines, kubernetes = {name: min(ranges) for name, ranges in vendor_ranges.items()}, 31
+    for change in cluster.world.changes:
+        if change.verb == "install-add-on":
+            name, version = change.target.rpartition("/")[2].split()
+            lines[name] += 1
+            assert version.startswith(f"1.{lines[name]}.")
+        elif change.verb == "switch" and "kube-apiserver" in change.target:
+            kubernetes = int(change.target.split(".")[-2])
+        for name, line in lines.items():
+            oldest, newest = vendor_ranges[name][line]
+            assert oldest <= kubernetes <= newest, change
+    assert kubernetes == 34
+    assert installed(cluster)[-1] == "1.11.2"  # Longhorn 1.11.3 requires Kubernetes 1.34.
+    assert "PAWL-A012" not in {f.code for f in upgrade.findings}
+    runbook = render_runbook(upgrade, lambda *_: "", None).replace("\\", "")
+    assert "Add-on path: before Kubernetes 1.32: cert-manager 1.15.5" in runbook
+
+
+@virtual
+async def test_plan_reports_where_no_supported_path_exists() -> None:
+    cluster = new_cluster()
+    add_release(cluster, "cilium", available="1.17.9 1.18.3 1.20.2")
+    upgrade = await plan_to_1_34(cluster)
+    (gap,) = [f for f in upgrade.findings if f.code == "PAWL-A012"]
+    assert "runs Cilium 1.18.3 on Kubernetes 1.34, which" in gap.message
+    assert not any("1.20.2" in step.id for step in upgrade.steps)
+
+
+@virtual
+async def test_plan_rejects_a_command_that_skips_a_minor_version() -> None:
+    cluster = with_add_ons(new_cluster(), replace(CILIUM, version="1.20.2"))
+    cluster.world.add_ons[CILIUM.workload].images = (("main", "mirror/cilium/cilium:v1.17.9"),)
+    with pytest.raises(Refused, match=r"would skip 1\.18, 1\.19"):
+        build_plan(cluster, Target(kubernetes="1.31.0"))
+
+
+@pytest.mark.parametrize(
+    ("release", "expected"),
+    [
+        ({"available": "1.16.5 1.18.3"}, "would skip 1.17"),
+        ({"available": "1.17.9"}, "has the appVersion 1.18.3"),
+        ({"pins_image": True}, "image tag in its Helm values"),
+        ({"status": "pending-upgrade"}, "helm rollback"),
+    ],
+)
+def test_plan_rejects_an_impossible_helm_upgrade(release: dict[str, Any], expected: str) -> None:
+    async def scenario() -> Plan:
+        add_release(cluster := new_cluster(), "cilium", "1.18.3", **release)
+        return await plan(cluster.session(), ADD_ONS_ONLY)
+
+    with pytest.raises(Refused, match=expected):
+        run_virtual(scenario())
+
+
+@virtual
+async def test_rollback_reverts_one_minor_version_at_a_time_and_keeps_longhorn() -> None:
+    cluster, crash = new_cluster(), CrashAtEachEffect()
+    add_release(cluster, "cilium", "1.18.3")
+    add_release(cluster, "longhorn", "1.8.2")
+    upgrade = await plan(cluster.session(), ADD_ONS_ONLY)
+    assert any("cannot be downgraded" in f.message for f in upgrade.findings)
+    for process in count():
+        with suppress(Crash):
+            await run_plan(cluster, upgrade, hook=crash, holder=f"process-{process}")
+            break
+    session = cluster.session("back")
+    options = await find_rollback_options(session, RUN)
+    back = (await prepare_rollback(options, session, "preflight")).plan
+    assert back is not None
+    assert (await run_plan(cluster, back, holder="back", run="run-back")).outcome == "done"
+    assert installed(cluster) == ["1.17.9", "1.18.3", "1.8.2", "1.17.9", "1.16.5"]
+
+
+@virtual
+async def test_gitops_release_pauses_until_its_chart_is_committed() -> None:
+    cluster = new_cluster()
+    cilium = add_release(cluster, "cilium", owner="Flux")
+    upgrade = await plan(cluster.session(), ADD_ONS_ONLY)
+    result = await run_plan(cluster, upgrade, wait=False)
+    assert result.outcome == "paused"
+    assert "Commit chart version 41.17.9" in result.why
+    cilium.images = at_release(cilium.images, "1.17.9")
+    resume(cluster)
+    assert ((await run_plan(cluster, upgrade)).outcome, installed(cluster)) == ("done", [])
+
+
+@virtual
+async def test_newly_published_chart_does_not_invalidate_a_plan() -> None:
+    cluster = new_cluster()
+    helm = add_release(cluster, "cilium").helm
+    stored = await plan(cluster.session(), ADD_ONS_ONLY)
+    assert helm
+    assert helm.charts
+    helm.charts["1.17.10"] = "41.17.10"
+    again, _ = await plan_with_state(cluster.session(), ADD_ONS_ONLY, as_of=stored)
+    assert again.steps == stored.steps
+
+
+def test_dry_run_simulates_a_helm_upgrade() -> None:
+    async def scenario() -> Any:
+        add_release(cluster := new_cluster(), "cilium", owner="Argo CD")
+        return await plan(cluster.session(), ADD_ONS_ONLY), cluster.state(), cluster.config
+
+    result, changes, _ = dry_run.simulate_run(*run_virtual(scenario()))
+    assert result.outcome == "done", result.why
+    assert "system/Release/cilium 1.17.9" in [change.target for change in changes]
