@@ -19,6 +19,23 @@ LEFTOVERS = (
     "-o -name record; systemctl list-units --no-legend 'pawl-watchdog-*'"
 )
 KUBELETS = "kubelet --version; /proc/$(systemctl show --value -p MainPID kubelet)/exe --version"
+STOP_UNIT = """set -e
+mkdir -p /var/lib/member/snap
+printf '%s\\n' '[Service]' 'ExecStart=/bin/sleep infinity' \\
+    StandardOutput=file:/var/lib/member/snap/db '[Install]' WantedBy=multi-user.target \\
+    >/etc/systemd/system/member.service
+systemctl enable --now member.service
+until [ -e /var/lib/member/snap/db ]; do sleep 1; done
+sh /var/lib/pawl/guard-* /var/lib/pawl/unit 1 60 '' stop etcd member.service '' 1 '' '' </dev/null
+mv /var/lib/member /var/lib/unmounted
+mkdir -p /var/lib/member/snap
+sync"""
+"""Stops an enabled unit that stands in for etcd, and replaces its data directory."""
+CORDON_NODE = f"""set -e
+{" ".join(KUBECTL)} cordon {HOST}
+{" ".join(KUBECTL)} annotate node {HOST} pawl.dev/cordoned-by=pawl/test
+sh /var/lib/pawl/guard-* /var/lib/pawl/unit 1 60 '' cordon {HOST} pawl/test kubelet.service"""
+"""Begins a drain as pawl does. pawl itself does not drain the only node of a cluster."""
 
 
 def test_host_recovers_without_pawl(lab_maker: LabMaker, tmp_path: Path) -> None:
@@ -54,8 +71,13 @@ def test_host_recovers_without_pawl(lab_maker: LabMaker, tmp_path: Path) -> None
     first = cluster.ssh(HOST, renewal)
     eventually("pawl postpones the recovery", lambda: cluster.ssh(HOST, renewal) != first)
     run.kill()
+    cluster.ssh(HOST, STOP_UNIT)
     lab.power_off(HOST)
     lab.power_on(HOST)
+    assert cluster.ran(HOST, "systemctl start member").returncode != 0
+    cluster.ssh(HOST, "rm -r /var/lib/member /var/lib/pawl/unit.stopped")
+    cluster.ssh(HOST, "mv /var/lib/unmounted /var/lib/member && systemctl start member")
+    cluster.ssh(HOST, "systemctl restart member")
     wait_for_recovery("a reboot")
     assert cluster.ssh(HOST, KUBELETS).split()[1::2] == [f"v{OLD}"] * 2
 
@@ -65,4 +87,12 @@ def test_host_recovers_without_pawl(lab_maker: LabMaker, tmp_path: Path) -> None
     assert outcomes == ["done"], resumed.diagnostics()
     wait_until_healthy(lab)
     assert cluster.ssh(HOST, KUBELETS).split()[1::2] == [f"v{NEW}"] * 2
+    eventually("the watchdog is removed", lambda: not cluster.ssh(HOST, LEFTOVERS))
+
+    def is_cordoned() -> bool:
+        return "SchedulingDisabled" in cluster.ssh(HOST, *KUBECTL, "get", "node", HOST)
+
+    cluster.ssh(HOST, CORDON_NODE)
+    assert is_cordoned()
+    eventually("the watchdog uncordons the node", lambda: not is_cordoned(), 300)
     eventually("the watchdog is removed", lambda: not cluster.ssh(HOST, LEFTOVERS))

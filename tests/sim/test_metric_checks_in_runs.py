@@ -237,10 +237,11 @@ async def test_takeover_ignores_the_clock_skew_of_the_previous_runner() -> None:
     seemed newer than every observation and the remaining nodes waited for two hours."""
 
     class CrashingJournal(MemoryJournal):
-        def append(self, event: AnyEvent) -> None:
-            super().append(event)
+        def append(self, event: AnyEvent) -> AnyEvent:
+            event = super().append(event)
             if isinstance(event, StepDone) and event.step.endswith("upgrade/worker-2"):
                 raise Crash
+            return event
 
     upgrade = MonitoredUpgrade(policy=replace(POLICY, limits=LimitConfig(clock_offset=1e9)))
     upgrade.cluster.journal = CrashingJournal()

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from pawl.core.adapters.store.sqlite_journal import SqliteJournal
 from pawl.core.model.events import NetworkTested, StepFailed
 from pawl.core.model.pod_network import NodeResult
-from pawl.core.model.redaction import format_command, redact_messages
+from pawl.core.model.redaction import format_command, redact_messages, seal_command
 from pawl.core.planning import render
 from pawl.core.report.runbook import render_runbook
 from support.sim.group_runs import target_for
@@ -20,6 +20,11 @@ from support.sim.harness import RUN, build_plan, run_plan, virtual
 
 SECRETS = (
     "-var=vsphere_password=madeup",
+    "password: madeup",
+    "MYSQL_PWD=madeup",
+    "sshpass -p madeup ssh host",
+    "docker login -u ci -p madeup registry",
+    "mysql -u root -pmadeup",
     "REGISTRY_PASS=madeup",
     "SECRET_KEY_BASE=madeup",
     "-var=vault_secret_id=madeup",
@@ -44,6 +49,9 @@ def test_journal_redacts_messages_at_any_depth(tmp_path: Path) -> None:
     "why",
     [
         "shop/Deployment/external-secrets: 2 pods are not Ready.",
+        "pod vault-token: CrashLoopBackOff",
+        "Secret shop/db-password: forbidden.",
+        "Run `ssh -p 22 host mkdir -p /etc`.",
         "workloads of Secret: forbidden.",
         "Cannot pull https://mirror:5000/pause@sha256:0123.",
         "Set TOKEN_FILE=/etc/token.",
@@ -66,5 +74,17 @@ async def test_publish_arguments_and_console_output_are_not_shown() -> None:
     plan = build_plan(cluster, target_for("worker"))
     assert "output/console.default-new-1.log" in (await run_plan(cluster, plan)).why
     text = f"{render.text(plan)} {render_runbook(plan, lambda *_: '', None)}"
-    text += str(cluster.journal.events(RUN))
+    text += f"{cluster.journal.events(RUN)} {plan}"
     assert [word in text for word in ("vsphere", "madeup", "Ignition")] == [True, False, False]
+
+
+@pytest.mark.parametrize(
+    "command", ["sshpass -p X ssh", "docker login -p X", "mysql -pX", "env TOKEN=X"]
+)
+def test_stored_command_hides_its_secret_but_changes_with_it(command: str) -> None:
+    first, second = (
+        seal_command(tuple(a.replace("X", secret) for a in command.split()))
+        for secret in ("two words", "other")
+    )
+    assert first[:-1] == second[:-1]
+    assert first == seal_command(first) != second

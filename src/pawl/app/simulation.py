@@ -118,9 +118,9 @@ class _SavingJournal:
     def __getattr__(self, name: str) -> object:
         return getattr(self._journal, name)
 
-    def append(self, event: AnyEvent) -> None:
+    def append(self, event: AnyEvent) -> AnyEvent:
         self._save()
-        self._journal.append(event)
+        return self._journal.append(event)
 
 
 class _ReloadingObserver(SimObserver):

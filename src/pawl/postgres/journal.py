@@ -27,9 +27,10 @@ class PostgresJournal:
     def __init__(self, database: Database, cluster: str) -> None:
         self._database, self._cluster = database, cluster
 
-    def append(self, event: AnyEvent) -> None:
+    def append(self, event: AnyEvent) -> AnyEvent:
         """Append an event. A unique key prevents duplicates if the insert is retried after an
         outage."""
+        event = redact_messages(event)
         self._database.execute(
             "WITH turn AS MATERIALIZED (SELECT pg_advisory_xact_lock(%s)) "
             "INSERT INTO pawl.events (cluster, run, at, key, body) "
@@ -39,8 +40,9 @@ class PostgresJournal:
             event.run,
             event.at,
             uuid4(),
-            msgspec.json.encode(redact_messages(event)).decode(),
+            msgspec.json.encode(event).decode(),
         )
+        return event
 
     def events(self, run: str) -> tuple[AnyEvent, ...]:
         return self.since(0, run)[0]

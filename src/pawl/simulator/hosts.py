@@ -83,6 +83,13 @@ class SimHosts(SimPort):
         ]
         return (*stopped, *drained)
 
+    async def watch_cordon(self, host: str, node: str, owner: str, epoch: int) -> None:
+        world = await self._process.spend(0.0)
+        found = world.host(host)
+        found.fence(world.epoch_file, epoch)
+        found.cordon = (node, owner) if owner else None
+        watchdog.renew(world, found)
+
     async def record_plan(self, host: str, digest: str, status: PlanStatus, epoch: int) -> None:
         world, found = await self.guarded(host, epoch)
         found.plans[world.epoch_file, digest] = status

@@ -16,8 +16,9 @@ class MemoryJournal:
         self.entries: list[AnyEvent] = []
         self._plans: dict[str, Plan] = {}
 
-    def append(self, event: AnyEvent) -> None:
+    def append(self, event: AnyEvent) -> AnyEvent:
         self.entries.append(redact_messages(event))
+        return self.entries[-1]
 
     def events(self, run: str) -> tuple[AnyEvent, ...]:
         return tuple(e for e in self.entries if e.run == run)

@@ -110,6 +110,8 @@ class SimHost:
     """The temporarily stopped components. An entry is removed when its component starts."""
     previous_kubelet: str = ""
     """The kubelet version that the watchdog reinstalls before it starts static pods."""
+    cordon: tuple[str, str] | None = None
+    """The node and the owner of the cordon that the watchdog removes."""
     renewed_at: float = 0.0
     """The time at which the watchdog's countdown last started."""
     has_recovered: bool = False

@@ -18,13 +18,16 @@ def renew(world: World, host: SimHost) -> None:
     def recover() -> None:
         if host.up and host.renewed_at == renewed_at:
             _start_components(world, host)
+            (name, owner), host.cordon = host.cordon or ("", ""), None
+            if name in world.nodes and world.nodes[name].cordoned_by == owner:
+                world.nodes[name].unschedulable = False
 
     def enable() -> None:
         if host.up and host.renewed_at == renewed_at:
             for name in _drained_servers(world, host):
                 world.balancer[name].admin, world.balancer[name].drained_by = "ready", 0
 
-    if host.stopped or host.previous_kubelet:
+    if host.stopped or host.previous_kubelet or host.cordon:
         world.later(RECOVER_AFTER_SECONDS, recover)
     if _drained_servers(world, host):
         world.later(ENABLE_AFTER_SECONDS, enable)

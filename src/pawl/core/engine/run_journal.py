@@ -70,9 +70,7 @@ class RunJournal:
             self._waits.clear()
         elif isinstance(event, EffectDone) and event.effect not in run_state.MOVES:
             self._waits.pop(event.step, None)  # so that `pawl runs` shows the next wait again
-        if not self.lost:
-            self._journal.append(event)
-        self.listener.event(redact_messages(event))
+        self.listener.event(redact_messages(event) if self.lost else self._journal.append(event))
 
     def waiting(self, step: str, why: str, *, unhealthy: bool = False, approval: str = "") -> None:
         """Show why a step waits, and journal it if the reason has changed."""

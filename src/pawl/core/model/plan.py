@@ -325,7 +325,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         Numbers are converted to their declared types first (1 becomes 1.0), so that the digest
         survives a round trip through JSON. Invalid values are left for `decode` to reject.
         """
-        described = ("findings", "skipped_checks", "steps")
+        described = ("findings", "skipped_checks", "steps", "hooks")
         redacted = {name: redact_messages(getattr(self, name)) for name in described}
         plan = msgspec.structs.replace(self, **redacted)
         with suppress(msgspec.ValidationError):

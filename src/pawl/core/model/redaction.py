@@ -9,6 +9,7 @@ contents, environments or the standard output of a command.
 
 from __future__ import annotations
 
+import hashlib
 import re
 import shlex
 from collections.abc import Iterable
@@ -26,8 +27,22 @@ _MESSAGE_FIELDS = {
 }
 """The fields of events and plans that contain text for people. Other fields must stay exact."""
 
+_COMMAND_FIELDS = ("command", "install")
+_SEAL = "#scrypt:"
+
+_NO_STATUS = (
+    r"(?!: (?:Init:)?[A-Za-z]{0,30}"
+    r"(?:BackOff|Error|OOMKilled|ImagePull|Creating|Initializing|NotReady|Exceeded|Unknown)\b)"
+)
+"""Excludes an object's name that is followed by a status, as in `vault-token: CrashLoopBackOff`."""
+_PASSWORD_OPTION = (
+    r"\b(?:sshpass +-p *|redis-cli\b[^\n|;&]{0,200}? -a +"
+    r"|(?:docker|podman|nerdctl|buildah|skopeo|oras|registry|oc|az) login\b[^\n|;&]{0,200}? -p[ =]*"
+    r"|(?:mysql|mariadb)[\w-]{0,10}(?: [^\n|;&]{0,200}?)? -p(?=\S))"
+)
+"""The short options that take a password in common tools."""
 _SECRET_WORD = (
-    r"token|passw(?:or)?d|passphrase|_pass\b|secret|credential|authorization|cookie|dsn"
+    r"token|passw(?:or)?d|passphrase|_pass\b|_pwd\b|secret|credential|authorization|cookie|dsn"
     r"|(?:api|auth|access|private|certificate|routing|license|secret)[-_]?key"
     r"|(?:key|certificate)[-_]data"
 )
@@ -63,7 +78,10 @@ def _patterns(name: str) -> tuple[re.Pattern[str], ...]:
         r"(\bEnvVar\{Name:[^,\s]{0,253},Value:)(?!,ValueFrom:).+?(?=,ValueFrom:|(?m:$))",
         rf"""({name}{_QUOTE}, ?{_QUOTE}value{_QUOTE}: ?{_QUOTE})"""
         rf""".+?(?={_QUOTE}[,}}]|(?m:$))""",
-        rf"""({name}\\?["']?[ \t]*[=:][ \t]*){_SCHEME}{_VALUE}""",
+        rf"""({name}{_NO_STATUS}\\?["']?[ \t]*[=:][ \t]*){_SCHEME}{_VALUE}""",
+        # A password can be a plain word, unless the name is part of an object's name or a path.
+        rf"((?<![-/])(?i:passw(?:or)?d|passphrase): +|--password +(?!-)){_VALUE}",
+        rf"({_PASSWORD_OPTION}){_VALUE}",
         rf"((?<![\w-])--[\w-]{{0,40}}?{name} +)(?!-){_VALUE}",
         r"((?<![\w-])(?:-u ?|--user[= ])[\"']?[\w.@-]{1,100}:)[^\s\"']+",  # curl and etcdctl
         r"(\bBearer +)[\w.~+/=-]+",
@@ -82,6 +100,7 @@ def _patterns(name: str) -> tuple[re.Pattern[str], ...]:
 _PATTERNS, _MESSAGE_PATTERNS = _patterns(_SECRET_NAME), _patterns(_NAME_IN_MESSAGE)
 _BASE64 = re.compile(r"[A-Za-z0-9+/]{60,}={0,2}")
 _IS_SECRET_NAME = re.compile(rf"{_SECRET_NAME}\Z")
+_BEFORE_PASSWORD = re.compile(_PASSWORD_OPTION)
 _ASSIGNMENT = re.compile(rf"(?s)({_SECRET_NAME}=).+")
 
 
@@ -100,7 +119,7 @@ def _redact_message(text: str) -> str:
 
 
 def redact_messages(record: T) -> T:
-    """Return an event or a part of a plan with its messages redacted, at any depth."""
+    """Return an event or a part of a plan with its messages and commands redacted, at any depth."""
     return cast(T, _redact_fields(record, is_message=False))
 
 
@@ -117,19 +136,35 @@ def _redact_fields(value: Any, *, is_message: bool) -> Any:
         name: new
         for name in value.__struct_fields__
         if (old := getattr(value, name))
-        if (new := _redact_fields(old, is_message=_is_message(name, old))) != old
+        if (new := _redact_field(name, old)) != old
     }
     return msgspec.structs.replace(value, **changes) if changes else value
 
 
-def _is_message(field: str, value: object) -> bool:
+def _redact_field(name: str, value: Any) -> Any:
+    if name in _COMMAND_FIELDS and type(value) is tuple:
+        return seal_command(value)
     # `failed` is either a list of keys, or a mapping to the cause of each failure.
-    return field in _MESSAGE_FIELDS or (field == "failed" and isinstance(value, dict))
+    is_message = name in _MESSAGE_FIELDS or (name == "failed" and isinstance(value, dict))
+    return _redact_fields(value, is_message=is_message)
+
+
+@lru_cache(maxsize=64)
+def seal_command(arguments: tuple[str, ...]) -> tuple[str, ...]:
+    """Return a command as a plan stores it. If it contains secrets, they are redacted and a
+    password hash of the exact command is appended, so that the approval still covers all of it."""
+    redacted = tuple(redact_arguments(arguments))
+    if redacted == arguments or arguments[-1].startswith(_SEAL):
+        return arguments
+    exact, salt = msgspec.json.encode(arguments), msgspec.json.encode(redacted)
+    return (*redacted, _SEAL + hashlib.scrypt(exact, salt=salt, n=2**14, r=8, p=1, dklen=16).hex())
 
 
 def format_command(arguments: Iterable[str]) -> str:
     """Return a command line for display, quoted for a shell and without its secrets."""
-    return shlex.join(redact_arguments(arguments))
+    return shlex.join(
+        redact_arguments(a for a in arguments if not re.fullmatch(_SEAL + "[0-9a-f]{32}", a))
+    )
 
 
 def _redact_encoded(match: re.Match[str]) -> str:
@@ -140,10 +175,17 @@ def _redact_encoded(match: re.Match[str]) -> str:
 
 def redact_arguments(arguments: Iterable[str]) -> list[str]:
     """Redact a command line, in which a secret may contain spaces or follow its flag."""
-    redacted, is_value, previous = [], False, ""
+    redacted, is_value, previous = list[str](), False, ""
     for argument in arguments:
         is_login = previous in ("-u", "--user") and ":" in argument
-        if is_login or (is_value and not argument.startswith("--")):
+        line = " ".join([*redacted, argument])
+        start = len(line) - len(argument)
+        options = _BEFORE_PASSWORD.finditer(line)
+        if (
+            is_login
+            or any(m.start() < start <= m.end() < len(line) for m in options)
+            or (is_value and not argument.startswith("--"))
+        ):
             redacted.append(REDACTED)
         else:
             redacted.append(redact(_ASSIGNMENT.sub(rf"\1{REDACTED}", argument)))

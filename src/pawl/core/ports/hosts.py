@@ -80,6 +80,11 @@ class Hosts(Protocol):
         outage. Unreachable hosts are skipped, and hosts ignore an outdated `epoch`."""
         ...
 
+    async def watch_cordon(self, host: str, node: str, owner: str, epoch: int) -> None:
+        """Let the host's watchdog remove `owner`'s cordon from its node if pawl dies. An empty
+        `owner` cancels that, and so does a stop, hook or reboot on the host."""
+        ...
+
     async def record_plan(self, host: str, digest: str, status: PlanStatus, epoch: int) -> None:
         """Record on a host whether a verified upgrade plan is running or has ended, in a file that
         only root can write."""

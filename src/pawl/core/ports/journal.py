@@ -28,7 +28,9 @@ class Journal(Protocol):
     """The interface to the journal, the append-only log of plans, approvals and events. It is
     synchronous, so that `append` returns only once the event is on disk."""
 
-    def append(self, event: AnyEvent) -> None: ...
+    def append(self, event: AnyEvent) -> AnyEvent:
+        """Store an event with its messages redacted, and return the stored event."""
+        ...
 
     def events(self, run: str) -> tuple[AnyEvent, ...]: ...
 

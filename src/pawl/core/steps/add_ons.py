@@ -14,6 +14,7 @@ from pawl.core.model.events import ProxyRolloutStalled
 from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS, name_of, release_of
 from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.plural import abbreviate
+from pawl.core.model.redaction import seal_command
 from pawl.core.model.settings.add_ons import HELM_RELEASE, AddOnConfig
 from pawl.core.model.similar_findings import describe_unread
 from pawl.core.steps import component, staging
@@ -190,7 +191,7 @@ def _approved_settings(action: InstallAddOn, ctx: Context) -> AddOnConfig:
     """Return an add-on's settings from pawl.yaml. Raises `StepFailed` if its install command
     differs from the one in the approved plan."""
     for settings in ctx.ports.config.add_ons:
-        if (settings.workload, settings.command) == (action.workload, action.install):
+        if (settings.workload, seal_command(settings.command)) == (action.workload, action.install):
             return settings
     raise StepFailed(
         f"the install command for {action.workload} in pawl.yaml differs from the approved one. "

@@ -7,8 +7,9 @@ from pawl.core.drain.execution.drain_messages import DrainTimeout
 from pawl.core.drain.execution.node_markers import leave_load_balancers, observe_nodes
 from pawl.core.drain.execution.switchovers import wait_for_operators
 from pawl.core.engine.context import Context, Interrupted
-from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import markers
+from pawl.core.steps.node_checks import DRAINED
 
 
 class NodeQuarantined(Exception):
@@ -33,12 +34,16 @@ async def cordon_and_drain(
             allows.
         Interrupted: The drain stalled and the run was paused.
     """
+    if not ctx.has_reached(DRAINED):  # A node with unfinished maintenance must stay cordoned.
+        await _watch_cordon(ctx, name, ctx.owner)
     await cordon(ctx, name)
     try:
         if will_delete:
             await leave_load_balancers(ctx, name)
         await drain(ctx, name, node_returns=not will_delete)
+        await _watch_cordon(ctx, name, "")
     except DrainTimeout as stalled:
+        await _watch_cordon(ctx, name, "")
         if not required and ctx.quarantine(name, str(stalled)):
             await _return_to_load_balancers(ctx, name)
             raise NodeQuarantined(str(stalled)) from stalled
@@ -50,6 +55,17 @@ async def cordon_and_drain(
     except (StepFailed, Interrupted):
         await uncordon(ctx, name)
         raise
+
+
+async def _watch_cordon(ctx: Context, name: str, owner: str) -> None:
+    """Call `Hosts.watch_cordon` if the node's host is reachable. A drain does not depend on it."""
+    node = ctx.state.node(name)
+    host = ctx.state.host(node.host or name) if node else None
+    if host and host.ssh and host.reachable:
+        try:
+            await ctx.ports.hosts.watch_cordon(host.name, name, owner, ctx.fence.epoch)
+        except (Fenced, StepFailed, Unreachable) as error:
+            ctx.waiting(f"cannot update the watchdog that uncordons {name} if pawl dies: {error}")
 
 
 async def cordon(ctx: Context, name: str) -> None:

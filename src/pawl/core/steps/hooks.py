@@ -13,6 +13,7 @@ from pawl.core.engine import gate
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import MaintainNode, ReplaceMachine, UpgradeNode
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.redaction import redact_messages
 from pawl.core.model.settings.hooks import HookConfig, HookPoint
 from pawl.core.steps.node_checks import DRAINED, OUTDATED, is_drained
 
@@ -33,12 +34,13 @@ async def run(ctx: Context, action: HookedAction, when: HookPoint) -> None:
             continue
         if ctx.has_reached(hook.milestone):
             continue
-        if hook not in ctx.ports.config.hooks:
+        exact = next((h for h in ctx.ports.config.hooks if redact_messages(h) == hook), None)
+        if exact is None:
             raise StepFailed(
                 f"the hook {hook.name} in pawl.yaml differs from the approved one. Restore it and "
                 "run `pawl run`, or run `pawl runs abort` and create a new plan."
             )
-        if failure := await _run_with_retries(ctx, action, hook):
+        if failure := await _run_with_retries(ctx, action, exact):
             why = f"{failure} Fix the cause, then run `pawl run`."
             ctx.pause(why, by="pawl")
             raise Interrupted(why)

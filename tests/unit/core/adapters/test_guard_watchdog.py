@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from pawl.core.adapters.kube.pods import CORDONED_BY
 from pawl.core.planning.rollback.restore import DISARM
 from pawl.core.ports.hosts import RECOVER_AFTER_SECONDS
 
@@ -162,6 +163,31 @@ def test_member_is_started_only_on_its_own_disk(host: Host, layout: str) -> None
     data.rename(unmounted)
     (data / "member/snap").mkdir(parents=True)
     assert (host.guard("expire", host.renewal(), 999), is_started()) == (74, False)
+    if "unit" in layout:  # systemd runs this check after a reboot.
+        (required,) = host.at.glob("etc/systemd/system/etcd.service.requires/*")
+        assert host.guard(required.read_text().split()[-1], epoch=0) == 74
     data.rename(host.at / "stale")
     unmounted.rename(data)
     assert (host.guard("expire", host.renewal(), 999), is_started()) == (0, True)
+    assert host.unit_files() == []
+
+
+@pytest.mark.parametrize("is_drained", [False, True])
+def test_node_is_uncordoned_only_during_its_drain(host: Host, is_drained: bool) -> None:
+    kubeconfig, curl, request = host.at / "kubeconfig", host.at / "bin/curl", host.at / "request"
+    kubeconfig.write_text("    server: https://api:6443\n    client-key: /pki/key\n")
+    curl.write_text(f'#!/bin/sh\n{{ cat; echo "$@"; }} >{request}; printf 200')
+    curl.chmod(0o755)
+    argv = ["sh", "-c", "read _", f"--kubeconfig={kubeconfig}"]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE) as kubelet:
+        (host.at / "pid").write_text(f"MainPID={kubelet.pid}")
+        for owner in ("pawl/run", "")[: 1 + is_drained]:
+            assert host.guard("cordon", "w-1", owner, "kubelet.service") == 0
+    request.touch()
+    host.watch()
+    parts = (
+        'key = "/pki/key"',
+        "https://api:6443/api/v1/nodes/w-1",
+        CORDONED_BY.replace("/", "~1"),
+    )
+    assert [part in request.read_text() for part in parts] == [not is_drained] * 3

@@ -25,7 +25,7 @@ PORTS = {
         hosts.Hosts,
         "reboot",
         "claim postpone_recovery record_plan plan_status uptime component_log file_identity "
-        "active_package_manager remove_staged has_v2_data restore_snapshot",
+        "active_package_manager remove_staged watch_cordon has_v2_data restore_snapshot",
     ),
     "runtime": (
         hosts.Runtime,

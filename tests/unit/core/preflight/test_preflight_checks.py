@@ -811,6 +811,21 @@ def test_unhealthy_coredns_blocks_a_plan_that_upgrades_it() -> None:
     assert degraded_coredns_severity(cluster(), externally_managed=True) is W
 
 
+@pytest.mark.parametrize(
+    ("issuer", "issued", "expected"),
+    [("ca", 0.0, []), ("ca", 1.0, [False]), ("staging", 0.0, [True])],
+)
+def test_etcd_host_must_have_the_certificate_of_its_member(
+    issuer: str, issued: float, expected: list[bool]
+) -> None:
+    served = Certificate(where="url", subject="CN=etcd", not_after=1e10, issuer="ca")
+    stored = replace(served, component="etcd", issuer=issuer, not_before=issued)
+    state = edits.host(cluster(), "etcd-1", certificates=(stored,))
+    state = edits.member(state, "etcd-1", certificate=served)
+    found = checks.run(checks.Facts(state=state, target=TARGET, config=config(state)))
+    assert [f.is_blocking for f in found if f.code == "PAWL-N017"] == expected
+
+
 def test_host_whose_inspection_fails_is_not_reported_as_unreachable() -> None:
     unread = (Unread(source="host worker-1", why="any text", cause="inspection"),)
     codes = found("", replace(host("worker-1", reachable=False)(), unread=unread), TARGET)

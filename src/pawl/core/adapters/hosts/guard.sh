@@ -24,6 +24,7 @@ shift 5
 [ "$verb" = hook ] || unset http_proxy https_proxy HTTP_PROXY HTTPS_PROXY # kubeadm only connects to the cluster's own API
 stopped=$epoch_file.stopped drained=$epoch_file.drained
 armed=$epoch_file.watchdog recovered=$epoch_file.recovered backends=$epoch_file.backends
+cordon=$epoch_file.cordon disk=$armed.disk
 # The seconds without a command from pawl after which the watchdog starts components, and re-enables HAProxy servers.
 # The difference lets an API server become ready first. ports/hosts.py has the same values.
 recover_after=90 enable_after=150
@@ -249,6 +250,7 @@ stop_controllers() {
 
 # start COMPONENT UNIT: start the unit and delete the record that pawl stopped it.
 start() {
+	[ "$1" != etcd ] || remove_disk_check
 	reload "$2"
 	systemctl reset-failed -- "$2" 2>/dev/null || true
 	run_systemctl start "$2"
@@ -263,11 +265,34 @@ record_data() {
 	while IFS= read -r data; do [ ! -d "$data" ] || stat -L -c '%i.%W %n' -- "$data"; done >"$stopped/etcd/data"
 }
 
-require_same_data() {
-	[ ! -e "$stopped/etcd/data" ] || while read -r identity data; do
+require_same_data() { # RECORD
+	[ ! -e "$1" ] || while read -r identity data; do
 		[ "$(stat -L -c %i.%W -- "$data")" = "$identity" ] ||
-			fail 74 "$data is missing or on another disk, and starting an etcd member without its Raft log is unsafe"
-	done <"$stopped/etcd/data"
+			fail 74 "$data is missing or on another disk, and starting an etcd member without its Raft log is unsafe (recorded in $1)"
+	done <"$1"
+}
+
+# add_disk_check UNIT: make etcd's unit require the verb `check-disk` after a reboot, because systemd starts an enabled unit
+# by itself. The check has the unit's ordering, so it runs after the same mounts.
+add_disk_check() {
+	locate_watchdog && [ -s "$stopped/etcd/data" ] || return 0
+	requires=$unit_directory/${1%.service}.service.requires
+	printf '%s\n' "# $boot" '[Unit]' 'Description=Check that etcd has the data disk with which pawl stopped it' \
+		"ConditionPathExists=$disk" "Before=${1%.service}.service" \
+		"$(systemctl show -p After -- "$1" | sed 's/pawl-watchdog[^ ]*//g; s/"//g; s/\\\\/\\/g')" \
+		'[Service]' Type=oneshot "ExecStart=$own_command check-disk" >"$disk_unit" &&
+		cp -- "$stopped/etcd/data" "$disk" && mkdir -p -- "$requires" && flush "$disk" "$disk_unit" &&
+		ln -sf -- "$disk_unit" "$requires" && flush "$requires" && return
+	remove_disk_check || true
+}
+
+remove_disk_check() {
+	locate_watchdog && [ -e "$disk_unit" ] || return 0
+	for link in "$unit_directory"/*.requires/"${disk_unit##*/}"; do
+		rm -f -- "$link"
+		rmdir -- "${link%/*}" 2>/dev/null || true
+	done
+	rm -f -- "$disk_unit" "$disk"
 }
 
 # unit_data UNIT: print the data directories that etcd has open or, if it is down, had open at its previous stop.
@@ -285,6 +310,7 @@ record_unit() {
 	printf '%s\n' "$epoch" "$boot" "$3" "$4" "$5" "$2" "$6" >"$stopped/$1/record"
 	save_flags "$1" "$5"
 	[ "$1" != etcd ] || unit_data "$2" | record_data
+	[ "$1" != etcd ] || add_disk_check "$2"
 	[ "$1" != kubelet ] || find "$stopped/$1" -exec sync -- {} + # the only unit whose record is used after a reboot
 	arm
 }
@@ -340,11 +366,13 @@ start_pod() { # COMPONENT MANIFEST pod|before
 # The watchdog is a temporary systemd service that returns this host to service if pawl dies or loses its connection.
 # It runs the verb `watch` while the file $armed exists, and each command from pawl updates that file's mtime.
 
-# locate_watchdog: set $watchdog, $unit_file and $boot_link. Fails if systemd is not running.
+# locate_watchdog: set $watchdog, $unit_file, $boot_link, $disk_unit and $own_command. Fails if systemd is not running.
 locate_watchdog() {
 	unit_directory=$(systemctl show -p UnitPath 2>/dev/null | tr '= ' '[\n*]' | grep -m 1 '/etc/systemd/system$') || return
 	watchdog=pawl-watchdog-$(printf %s "$epoch_file" | cksum | cut -d' ' -f1).service
 	unit_file=$unit_directory/$watchdog boot_link=$unit_directory/multi-user.target.wants/$watchdog
+	disk_unit=${unit_file%.service}-disk.service
+	own_command="/bin/sh $(printf '%s\n' "$0" "$epoch_file" | sed 's/[\\"]/\\&/g; s/[%$]/&&/g; s/.*/"&"/' | tr '\n' ' ')0 60 -"
 }
 
 # arm: start the watchdog, now and after a reboot. A new unit needs no slow `daemon-reload`. A failure is only logged,
@@ -352,9 +380,8 @@ locate_watchdog() {
 arm() {
 	[ ! -e "$armed" ] || return 0
 	locate_watchdog || return 0
-	quoted=$(printf '%s\n' "$0" "$epoch_file" | sed 's/[\\"]/\\&/g; s/[%$]/&&/g; s/.*/"&"/' | tr '\n' ' ')
 	printf '%s\n' '[Unit]' 'Description=Restart the components that pawl stopped if pawl does not return' '[Service]' \
-		"ExecStart=/bin/sh ${quoted}0 60 - watch" Restart=on-failure RestartSec=5 StartLimitInterval=0 >"$unit_file" &&
+		"ExecStart=$own_command watch" Restart=on-failure RestartSec=5 StartLimitInterval=0 >"$unit_file" &&
 		mkdir -p -- "${boot_link%/*}" && ln -sf -- "$unit_file" "$boot_link" &&
 		systemctl restart --no-block -- "$watchdog" && touch -- "$armed" &&
 		flush "$armed" "$unit_file" "${boot_link%/*}" && return
@@ -371,7 +398,7 @@ has_stopped_pods() {
 
 # needs_watchdog: succeed if something is out of service. A reboot starts units and resets HAProxy, but starts no stopped pod.
 needs_watchdog() {
-	[ -e "$armed" ] && { has_stopped_pods || grep -qsxF -- "$boot" "$stopped"/*/record "$backends"/*; }
+	[ -e "$armed" ] && { has_stopped_pods || [ -e "$cordon" ] || grep -qsxF -- "$boot" "$stopped"/*/record "$backends"/*; }
 }
 
 # recover_unattended COMPONENT: start a stopped component without pawl. The recorded version was the last one to use the
@@ -380,7 +407,7 @@ recover_unattended() {
 	{ read -r _ && read -r since && read -r _ && read -r version && read -r manifest && read -r unit; } \
 		<"$stopped/$1/record" || since='' unit=''
 	if [ -e "$stopped/$1/before.yaml" ]; then
-		[ "$1" != etcd ] || [ -e "$manifest" ] || require_same_data
+		[ "$1" != etcd ] || [ -e "$manifest" ] || require_same_data "$stopped/etcd/data"
 		if [ -e "$stopped/$1/forward" ]; then start_pod "$1" "$manifest" pod; else start_pod "$1" "$manifest" before; fi
 		[ "$1" != etcd ] || sleep 5 # an API server without etcd would make the kubelet hang
 	elif [ "$1" = kubelet ] && [ -n "$unit" ] && { has_stopped_pods || [ -e "$stopped/$1/running" ]; }; then
@@ -389,7 +416,7 @@ recover_unattended() {
 		"/proc/${pid#*=}/exe" --version 2>/dev/null | grep -qwF -- "v$version" || systemctl stop -- "$unit"
 		recover "$1" "$unit"
 	elif [ "$since" = "$boot" ] && ! systemctl is-active -- "$unit" | grep -q '^activ'; then
-		case $1 in etcd | kube-apiserver) require_same_data ;; esac # an API server's unit can start etcd's
+		case $1 in etcd | kube-apiserver) require_same_data "$stopped/etcd/data" ;; esac # an API server's unit can start etcd's
 		recover "$1" "$unit"
 	else
 		rm -rf -- "${stopped:?}/$1"
@@ -405,6 +432,28 @@ enable_backend() {
 	rm -f -- "$drained/${1##*/}"
 }
 
+kubeconfig_value() { tr -d "\"',\r" <"$kubeconfig" | sed -n "s/^[ -]*$1: *//p" | head -n 1; }
+
+# uncordon: remove the recorded cordon with the kubelet's credentials, if the node still has the annotation of pawl's run.
+# Fails if a retry can succeed. Workers often have no kubectl. The credentials stay out of the process list.
+uncordon() (
+	{ read -r node && read -r owner && read -r kubeconfig; } <"$cordon/record" && cd -- "${kubeconfig%/*}" || exit 0
+	umask 077
+	status=$({
+		for option in cacert:certificate-authority cert:client-certificate key:client-key; do
+			file=$cordon/${option%:*}
+			kubeconfig_value "${option#*:}-data" | base64 -d >"$file"
+			[ -s "$file" ] || file=$(kubeconfig_value "${option#*:}")
+			[ -z "$file" ] || printf '%s = "%s"\n' "${option%:*}" "$file"
+		done
+		kubeconfig_value token | sed 's/.*/header = "Authorization: Bearer &"/'
+	} | curl -q -K - -gsS -m 4 -o /dev/null -w '%{http_code}' -X PATCH -H 'Content-Type: application/json-patch+json' \
+		-d '[{"op":"test","path":"/metadata/annotations/pawl.dev~1cordoned-by","value":"'"$owner"'"},{"op":"remove","path":"/spec/unschedulable"}]' \
+		--url "$(kubeconfig_value server | sed 's,/$,,')/api/v1/nodes/$node")
+	echo "the request to uncordon $node returned the HTTP status $status"
+	case $status in 000 | 429 | 5??) exit 1 ;; esac
+)
+
 case $epoch in '' | *[!0-9]*) fail 64 "the epoch must be a number" ;; esac
 
 case $verb in # these verbs do not wait for the lock
@@ -412,6 +461,11 @@ postpone) # restart the watchdog's countdown unless the caller is fenced, and pr
 	[ -e "$armed" ] || exit 0
 	[ "$epoch" -lt "$(cat -- "$epoch_file")" ] || touch -c -- "$armed"
 	echo armed
+	exit
+	;;
+check-disk) # see add_disk_check
+	require_same_data "$disk"
+	remove_disk_check || true
 	exit
 	;;
 watch) # the watchdog's main loop. It counts its own sleeps, so a change of the clock has no effect.
@@ -462,7 +516,18 @@ stop | stop-pod | start | start-pod | switch | replace | package | save-manifest
 	;;
 esac
 
+case $verb in cordon | stop | stop-pod | kubeadm | hook | reboot) rm -rf -- "$cordon" ;; esac # a drain has ended
+
 case $verb in
+cordon) # NODE OWNER KUBELET_UNIT: let the watchdog uncordon the node during its drain. An empty OWNER ends that.
+	[ -n "$2" ] || exit 0
+	pid=$(systemctl show -p MainPID -- "$3")
+	kubeconfig=$(tr '\0=' '[\n*]' <"/proc/${pid#*=}/cmdline" | sed -n '/^--kubeconfig$/{n;p;}' | tail -n 1)
+	{ [ -f "$kubeconfig" ] && command -v curl >/dev/null; } || fail 78 "curl or the kubelet's kubeconfig was not found"
+	mkdir -m 0700 -- "$cordon"
+	printf '%s\n' "$1" "$2" "$kubeconfig" >"$cordon/record"
+	arm
+	;;
 expire) # RENEWAL IDLE_SECONDS: revert what is overdue, unless pawl has returned. Remove the watchdog if nothing is left.
 	status=0
 	if needs_watchdog && [ "$1" = "$(last_renewal)" ] && [ "$2" -ge "$recover_after" ]; then
@@ -473,6 +538,8 @@ expire) # RENEWAL IDLE_SECONDS: revert what is overdue, unless pawl has returned
 			recover_unattended "$component" & # `||` would disable `set -e` in the function
 			wait $! || status=74
 		done
+		# With the pauses between attempts, this limit ends the retries after about an hour.
+		if [ ! -e "$cordon" ] || uncordon || [ "$2" -ge 600 ]; then rm -rf -- "$cordon"; else status=74; fi
 		for backend in "$backends"/*; do
 			if [ -e "$backend" ] && [ "$2" -ge "$enable_after" ]; then
 				enable_backend "$backend"
@@ -484,7 +551,8 @@ expire) # RENEWAL IDLE_SECONDS: revert what is overdue, unless pawl has returned
 	if ! needs_watchdog; then
 		locate_watchdog || fail 75 "systemd is not responding"
 		grep -qsxF -- "$boot" "$stopped/kubelet/record" || rm -rf -- "$stopped/kubelet"
-		rm -rf -- "$armed" "$boot_link" "$unit_file" "$backends"
+		! grep -qsxF -- "# $boot" "$disk_unit" || remove_disk_check
+		rm -rf -- "$armed" "$boot_link" "$unit_file" "$backends" "$cordon"
 	fi
 	;;
 claim) # prints the temporary changes that pawl processes have not reverted, one per line:

@@ -76,7 +76,7 @@ _UPTIME = re.compile(r"(\d{1,12}\.\d\d) ")
 _EPOCH = re.compile(r"\d{1,10}\n")
 """Strict patterns for the output of guard.sh, because output from a host is not trusted."""
 EXIT_SILENT, EXIT_AGAIN, EXIT_LATE, EXIT_FENCED = 69, 75, 76, 77
-_ARMING_VERBS = ("stop", "stop-pod", "record", "socket")
+_ARMING_VERBS = ("stop", "stop-pod", "record", "socket", "cordon")
 """The subcommands of guard.sh that can start a host's watchdog."""
 POSTPONE_TIMEOUT_SECONDS = 30.0
 """The longest time for which an unresponsive host delays the next renewal on the other hosts."""
@@ -246,6 +246,9 @@ class SshHosts:
         async with anyio.create_task_group() as group:
             for host in hosts:
                 group.start_soon(postpone, host)
+
+    async def watch_cordon(self, host: str, node: str, owner: str, epoch: int) -> None:
+        await self.guarded(host, epoch, "cordon", node, owner, self._layout.unit_of("kubelet"))
 
     async def record_plan(self, host: str, digest: str, status: PlanStatus, epoch: int) -> None:
         await self.guarded(host, epoch, "plan", digest, status)

@@ -131,6 +131,7 @@ class LiveObserver:
         if not self._config.api.direct:
             apis = await self._indirect_api_servers(hosts, failures)
         if known is None:
+            members = tuple(await asyncio.gather(*map(self._with_certificate, members)))
             hosts = tuple([await self._with_served_certificates(h, members, apis) for h in hosts])
         unavailable_apis = await self._read_source(
             "APIServices",
@@ -284,6 +285,10 @@ class LiveObserver:
             return hosts
         return await without_ssh.with_node_facts(self._client, hosts, kube.nodes, failures)
 
+    async def _with_certificate(self, member: EtcdMember) -> EtcdMember:
+        served = await self._etcd.certificate(member) if self._etcd and member.healthy else None
+        return msgspec.structs.replace(member, certificate=served)
+
     async def _with_served_certificates(
         self, host: Host, members: Sequence[EtcdMember], apis: Sequence[ApiServer]
     ) -> Host:
@@ -292,9 +297,7 @@ class LiveObserver:
             return host
         urls = (a.url for a in apis if a.host == host.name and a.url and a.ready)
         found = [await self._client.certificate(url) for url in urls]
-        if self._etcd is not None:
-            own = (m for m in members if m.host == host.name and m.healthy)
-            found += [await self._etcd.certificate(member) for member in own]
+        found += [m.certificate for m in members if m.host == host.name]
         return msgspec.structs.replace(host, certificates=tuple(filter(None, found)))
 
     async def _read_balancer(self, failures: list[Unread]) -> tuple[BalancerMember, ...]:

@@ -86,13 +86,15 @@ class SqliteJournal:
     def close(self) -> None:
         self._db.close()
 
-    def append(self, event: AnyEvent) -> None:
+    def append(self, event: AnyEvent) -> AnyEvent:
+        event = redact_messages(event)
         with self._translate_errors("written"):
             self._check_same_file()
             self._db.execute(
                 "INSERT INTO events (run, at, body) VALUES (?, ?, ?)",
-                (event.run, event.at, msgspec.json.encode(redact_messages(event)).decode()),
+                (event.run, event.at, msgspec.json.encode(event).decode()),
             )
+        return event
 
     def events(self, run: str) -> tuple[AnyEvent, ...]:
         return self.since(0, run)[0]

@@ -79,6 +79,8 @@ class EtcdMember(Fact, frozen=True, kw_only=True):
     db_size: int = 0
     db_in_use: int = 0
     alarms: tuple[str, ...] = ()
+    certificate: Certificate | None = None
+    """The certificate that the member serves. Only a command's first observation reads it."""
 
 
 class HealthCheck(Fact, frozen=True, kw_only=True):
@@ -197,6 +199,7 @@ class Certificate(Fact, frozen=True, kw_only=True):
         not_before: The start of its validity; 0 if unknown.
         component: The component that uses it; "" if unknown.
         rotated: Whether the kubelet renews it automatically.
+        issuer: The name and key identifier of its CA.
     """
 
     where: str
@@ -206,6 +209,7 @@ class Certificate(Fact, frozen=True, kw_only=True):
     component: str = ""
     expiry: Expiry = "fatal"
     rotated: bool = False
+    issuer: str = ""
 
     def needs_renewal(self, now: float, days: float) -> bool:
         """Return whether the certificate is needed, expires within `days` days, and will not be

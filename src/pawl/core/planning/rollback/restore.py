@@ -46,7 +46,7 @@ second."""
 BUMP_SINCE = {Minor(3, 4): Version.parse("3.4.28"), Minor(3, 5): Version.parse("3.5.10")}
 """The first etcd releases whose snapshot restore supports `--bump-revision` (etcd's CHANGELOG-3.4
 and CHANGELOG-3.5)."""
-DISARM = 'test ! -e "$1" || flock "${1%/*}/lock" rm -f -- "$1"'
+DISARM = 'rm -f -- "$1.disk"; test ! -e "$1" || flock "${1%/*}/lock" rm -f -- "$1"'
 """A shell script that disarms the watchdog of an interrupted upgrade (see guard.sh), which would
 otherwise start components during the restore. It waits for a recovery that is in progress."""
 UPLOAD = 'umask 077; dd bs=1M iflag=fullblock oflag=dsync status=none of="$1"'

@@ -168,6 +168,7 @@ def impostors(facts: Facts) -> Iterator[Finding]:
 
     pawl matches nodes to hosts by name, and any holder of a bootstrap token can register any name.
     """
+    yield from _misdirected_members(facts)
     listed = {h.name: h for h in facts.config.hosts}
     for node in facts.state.nodes:
         host = facts.state.host(node.host or node.name)
@@ -210,6 +211,31 @@ def impostors(facts: Facts) -> Iterator[Finding]:
             remedy,
             warn=not (facts.drains_nodes or is_other_machine),
         )
+
+
+def _misdirected_members(facts: Facts) -> Iterator[Finding]:
+    """Report the etcd hosts without a node that lack the certificate that their member serves.
+
+    etcd reads that file for each connection. A container can still see a file that was replaced,
+    so another certificate from the same CA is only a warning.
+    """
+    for member in facts.state.members:
+        host, served = facts.state.host(member.host), member.certificate
+        if not (host and served) or facts.state.node_on(host.name):
+            continue
+        related = [c for c in host.certificates if c.issuer == served.issuer]
+        is_stored = any(
+            (c.subject, c.not_before) == (served.subject, served.not_before) for c in related
+        )
+        if not is_stored and any(c.component == "etcd" for c in host.certificates):
+            yield finding(
+                "N017",
+                f"etcd member {member.name}",
+                f"matches the host {host.name}, but serves a certificate that the host lacks.",
+                "Check that the host's address and SSH alias lead to this cluster. If you have "
+                "replaced the member's certificate, restart the member.",
+                warn=bool(related),
+            )
 
 
 @check(N010="a node is not a Linux machine")

@@ -14,6 +14,7 @@ from pawl.core.model.facts import machines
 from pawl.core.model.facts.groups import Group
 from pawl.core.model.plan import Step
 from pawl.core.model.plural import abbreviate
+from pawl.core.model.redaction import seal_command
 from pawl.core.model.version import Minor
 from pawl.core.preflight import skew
 from pawl.core.steps.groups.control import GroupControl
@@ -43,7 +44,10 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
         StepFailed: The command failed, had no effect, or removed a machine.
     """
     control, name = GroupControl(ctx, action.group), action.group
-    if not any(g.name == name and g.publish == action.command for g in ctx.ports.config.groups):
+    if not any(
+        g.name == name and seal_command(g.publish) == action.command
+        for g in ctx.ports.config.groups
+    ):
         raise StepFailed(
             f"the publish command of group {name} differs from the approved one. Restore it and "
             "run `pawl run`, or run `pawl runs abort` and create a new plan."

@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pawl.core.model.facts.workloads import ApiService
+from pawl.core.model.kube.owners import is_custom
 from pawl.core.ports.kube import CRASH_LOOP_SECONDS, Pod
 from pawl.core.ports.watch import CONTROLLER_KINDS, WatchedController, WatchedEndpoints
 
@@ -106,6 +107,9 @@ class Applications:
         self._sizes: dict[str, int] = {}
         self._scale_downs: dict[str, tuple[float, int]] = {}
         """The time of each workload's last scale-down, and its size before."""
+        self._removed: dict[str, list[Pod]] = defaultdict(list)
+        """The pods that each custom controller has lost since its last evaluation."""
+        self._required: dict[str, int] = {}
         self._empty_since: dict[str, float] = {}
         self._vacated: dict[str, tuple[str, ...]] = {}
         self._templates: dict[str, tuple[int, float]] = {}
@@ -120,6 +124,8 @@ class Applications:
             remains = isinstance(new, Pod) and _is_tracked(new)
             if old.ready and not (remains and isinstance(new, Pod) and new.ready):
                 self._lost_pods_on[old.workload].add(old.node)
+            if not remains and is_custom(old.owner.partition("/")[0]):
+                self._removed[old.workload].append(new if isinstance(new, Pod) else old)
             if not remains:
                 self._restarts_when_ready.pop(old.uid, None)
                 self._unready_since.pop(old.uid, None)
@@ -219,6 +225,21 @@ class Applications:
         self._vacated[name] = tuple(sorted(kept - occupied))
         return len(kept)
 
+    def _required_pods(self, name: str, run: Circumstances) -> int:
+        """Return the number of pods to which a custom controller behind a Service must return.
+
+        Its replica count is unknown. A removed pod counts as a scale-down, unless the pod had
+        exited, or its node was being drained or has failed since the run changed it.
+        """
+        required = self._required.pop(name, 0)
+        if removed := self._removed.pop(name, ()):
+            disrupted = run.in_progress | (run.not_ready & run.changed.keys())
+            is_lost = all(p.finished or p.node in disrupted for p in removed)
+            required = max(required, self._sizes.get(name, 0)) if is_lost else 0
+        if len(self._pods[name]) < required and any(name in b for b in self._backends.values()):
+            self._required[name] = required
+        return self._required.get(name, 0)
+
     def _desired(self, workload: str, pods: int, minimum: int) -> int:
         """Return the number of pods that a workload should have.
 
@@ -234,7 +255,7 @@ class Applications:
                 self.end_drain(workload)
             return desired
         if pods or kind == "Pod" or not self._drained_from.get(workload):
-            return pods
+            return max(pods, minimum)
         return int(any(workload in backends for backends in self._backends.values()))
 
     def _workload(self, name: str, run: Circumstances) -> Availability:
@@ -243,7 +264,11 @@ class Applications:
         if drained := run.in_progress.intersection(lost_on):
             self._drained_from[name] = drained.union(self._drained_from.get(name, ()))
         is_daemonset = name.split("/")[1] == "DaemonSet"
-        minimum = self._required_daemons(name, lost_on, run) if is_daemonset else 0
+        minimum = (
+            self._required_daemons(name, lost_on, run)
+            if is_daemonset
+            else self._required_pods(name, run)
+        )
         desired = self._desired(name, len(pods), minimum)
         if desired < self._sizes.get(name, 0):
             self._scale_downs[name] = run.now, self._sizes[name]

@@ -97,6 +97,17 @@ def test_scale_down_that_empties_a_service_is_no_outage(kind: str, replicas: int
     assert (app.lasting_after(700), app.outages) == (set(), {})
 
 
+@pytest.mark.parametrize("cause", ["drain", "exit", "scale-down"])
+def test_lost_pod_of_a_custom_controller_must_be_replaced(cause: str) -> None:
+    app = App("Db", 3)
+    app.change("p1", owner="Db/app")
+    app.change("p1", finished=cause == "exit", terminating=cause != "exit")
+    app.lasting_after(5, in_progress=frozenset({"n1"} if cause == "drain" else ()))
+    assert app.lasting_after(700) == (set() if cause == "scale-down" else {app.name})
+    app.add_pod(3, ready=True)
+    assert app.lasting_after(1) == set()
+
+
 def test_added_replica_counts_only_after_it_was_stable() -> None:
     app = App("Deployment", 1)
     app.change("owner", desired=2)

@@ -13,8 +13,10 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 from cryptography.utils import CryptographyDeprecationWarning
+from msgspec.structs import replace
 
 from pawl.core.adapters.hosts.snapshot import EMPTY, File, HostSnapshot, Mode
+from pawl.core.adapters.served_certificate import describe_certificate
 from pawl.core.formats.host_config.static_pod import to_host_path
 from pawl.core.formats.yaml_node import Node
 from pawl.core.model.facts.cluster import Certificate, Expiry
@@ -195,15 +197,8 @@ def _fact(
     expiry: Expiry = "fatal",
     rotated: bool = False,
 ) -> Certificate:
-    return Certificate(
-        where=single_line(where),
-        subject=single_line(certificate.subject.rfc4514_string()),
-        not_after=certificate.not_valid_after_utc.timestamp(),
-        not_before=certificate.not_valid_before_utc.timestamp(),
-        component=component,
-        expiry=expiry,
-        rotated=rotated,
-    )
+    found = describe_certificate(where, certificate)
+    return replace(found, component=component, expiry=expiry, rotated=rotated)
 
 
 def issuer_of(
