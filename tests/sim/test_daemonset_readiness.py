@@ -9,14 +9,16 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.operator_commands import accept_regressions
+from pawl.core.model.errors import Refused
 from pawl.core.model.events import RunEnded, StepDone, Waiting
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.plan import Plan
+from pawl.core.model.waivers import Waiver
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import DaemonSet
 from support.groups import replacing
 from support.sim.clusters import FAST_POLICY, fast_cluster, prepare_node_upgrade
-from support.sim.group_runs import At, complete, target_for
+from support.sim.group_runs import At, abort, changes, complete, target_for
 from support.sim.groups import grouped
 from support.sim.harness import (
     RUN,
@@ -179,3 +181,21 @@ async def test_successor_that_lacks_a_daemonset_pauses_the_run(surge: bool, reme
         accept_regressions(cluster.session(), RUN, by="ana", why="it is obsolete")
     resume(cluster)
     await complete(cluster, plan)
+
+
+@virtual
+async def test_manual_label_stops_a_group_without_a_surge_before_the_first_deletion() -> None:
+    cluster, target = grouped("worker", surge=False, workloads=False), target_for("worker")
+    world = cluster.world
+    world.pods.daemons.append(DaemonSet("edge", "ingress", starts=0.0, labeled={"worker-1"}))
+    world.settle()
+    plan, node = plan_with_drain_forecast(cluster, target), world.nodes["worker-1"]
+    hook = At("after", "publish", lambda: setattr(node, "manual_labels", ("ingress",)))
+    result = await run_plan(cluster, plan, hook=hook)
+    assert (result.outcome, changes(cluster, "cordon")) == ("paused", [])
+    assert "nodes that lack ingress=true" in result.why
+    await abort(cluster, plan)
+    with pytest.raises(Refused, match="PAWL-W128"):
+        plan_with_drain_forecast(cluster, target)
+    waiver = Waiver(code="PAWL-W128", owner="edge", expires="2999-01-01", reason="In the template.")
+    await complete(cluster, plan_with_drain_forecast(cluster, target, waivers=(waiver,)), "run-2")

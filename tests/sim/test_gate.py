@@ -133,8 +133,10 @@ async def test_forged_record_of_a_planned_step_does_not_shrink_the_group(
     plan = build_plan(cluster, WORKERS)
     step = next(s.id for s in plan.steps if s.action.node)
     forge_lease(cluster, "default", step, surge=True, discarding=is_discarding)
-    assert (await run_plan(cluster, plan)).outcome == "failed"
-    assert changes(cluster, "cordon") == changes(cluster, "remove-machine") == []
+    assert (await run_plan(cluster, plan)).outcome == ("failed" if is_discarding else "done")
+    deleted = [] if is_discarding else ["worker-1", "worker-2"]
+    assert changes(cluster, "cordon") == changes(cluster, "remove-machine") == deleted
+    assert cluster.world.groups["default"].size == 2
 
 
 @virtual

@@ -30,6 +30,7 @@ class _ListedMachine(msgspec.Struct, forbid_unknown_fields=True):
 class _Listing(msgspec.Struct, forbid_unknown_fields=True):
     size: Annotated[int, msgspec.Meta(ge=0)]
     machines: tuple[_ListedMachine, ...]
+    id: OptionalName = ""
     revision: OptionalName = ""
 
     def __post_init__(self) -> None:
@@ -95,6 +96,7 @@ class CommandDriver:
             name=self._group.name,
             role=self._group.role,
             size=listing.size,
+            identity=listing.id,
             revision=listing.revision,
             can_surge=self._group.surge and bool(self._config.surge),
             machines=tuple(

@@ -155,6 +155,7 @@ def _copy_group(cluster: SimCluster, group: Group, state: ClusterState) -> None:
         version=version,
         components=tuple(sorted(components)),
         size=len(members),
+        identity=group.identity,
         can_surge=group.can_surge,
         revisions={m.name: int(not m.outdated) for m in members},
     )

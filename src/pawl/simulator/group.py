@@ -33,6 +33,7 @@ class SimGroup:
     version: str
     components: tuple[str, ...]
     size: int
+    identity: str = "account-1"
     can_surge: bool = True
     can_stop: bool = True
     revision: int = 1
@@ -65,6 +66,7 @@ class SimGroup:
             name=self.name,
             role=self.role,
             size=self.size,
+            identity=self.identity,
             machines=tuple(machines),
             revision=str(self.revision),
             can_surge=self.can_surge,

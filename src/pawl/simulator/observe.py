@@ -234,6 +234,8 @@ def _node(world: World, name: str, pods: int) -> Node:
     return Node(
         name=name,
         host=node.host,
+        uid=node.uid,
+        instance_id=node.instance_id,
         zone=node.zone,
         kubelet=node.kubelet,
         boot_id=node.boot_id,

@@ -223,6 +223,7 @@ class SimAws:
         revisions = dict.fromkeys(asg.terminating, 1) | (group.revisions if group else {})
         return {
             "AutoScalingGroupName": name,
+            "AutoScalingGroupARN": group.identity if group else "",
             "DesiredCapacity": group.size if group else asg.max_size,
             "MaxSize": asg.max_size,
             "LaunchTemplate": template(group.revision if group else 1),

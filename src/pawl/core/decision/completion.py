@@ -193,7 +193,9 @@ def _is_satisfied(step: Step, view: RunState, state: ClusterState, changed: int)
     if not history.done:
         # The cluster state does not show whether a check or the last hooks have run.
         ends_with_checks = (
-            action.maintenance or action.ENDS_WITH_CHECKS or NODE_BOUND in history.milestones
+            action.maintenance
+            or action.ENDS_WITH_CHECKS
+            or any(name.startswith(NODE_BOUND) for name in history.milestones)
         )
         must_run = isinstance(action, ConvergeEtcd) or (history.attempts and ends_with_checks)
         return not must_run and not history.running and action.is_complete(state) is True

@@ -283,6 +283,11 @@ class Context:
         """Return the value with which this step reached a milestone, or None if it has not."""
         return self._record.view().step(self.step.id).milestones.get(self._milestone_prefix + name)
 
+    def milestones(self, prefix: str) -> dict[str, str]:
+        """Return the values of this step's milestones with a prefix, by the rest of their name."""
+        prefix, reached = self._milestone_prefix + prefix, self.view().step(self.step.id).milestones
+        return {k.removeprefix(prefix): v for k, v in reached.items() if k.startswith(prefix)}
+
     def has_reached(self, milestone: str) -> bool:
         return self.milestone(milestone) is not None
 

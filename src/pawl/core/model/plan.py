@@ -18,6 +18,7 @@ from pawl.core.model.actions import AnyAction
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.facts.cluster import ClusterState, Host, Node
+from pawl.core.model.facts.groups import PlannedGroup
 from pawl.core.model.facts.indexed import indexed
 from pawl.core.model.findings import Finding
 from pawl.core.model.graceful_stop import GracefulStop
@@ -199,6 +200,10 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
     pool_sizes: dict[str, int] = {}
     """The number of machines in each node pool when the plan was made. The plan's final step checks
     that no pool has shrunk."""
+    groups: dict[str, PlannedGroup] | msgspec.UnsetType = msgspec.UNSET
+
+    def group(self, name: str) -> PlannedGroup:
+        return (self.groups or {}).get(name, PlannedGroup())
 
     @property
     def releases(self) -> dict[str, str]:

@@ -22,8 +22,9 @@ STARTING = "checking the preconditions"
 """The activity of a step that has not yet recorded a change or a wait."""
 MOVES = ("evict", "restart")
 """The names under which the journal records operations that remove a pod from its node."""
-NODE_BOUND = "node-bound"
-"""The milestone that maps each workload that waits for the node to its expected Ready pods."""
+NODE_BOUND = "node-bound "
+"""The prefix of the milestone of a workload that waits for the node. Its value is the expected
+number of Ready pods."""
 GATES = "metric-checks"
 """The value that is recorded as the initiator of a pause (`paused_by`) when a metric check paused
 the run."""

@@ -38,6 +38,7 @@ WAIVABLE_EXCEPTIONS = (
     "PAWL-W110",
     "PAWL-W111",
     "PAWL-W117",
+    "PAWL-W128",
 )
 """Finding codes that can be waived although they start with one of `UNWAIVABLE_PREFIXES`. The
 operator may know more about a host or binary than pawl can observe, and a workload's owner decides

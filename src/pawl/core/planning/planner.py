@@ -53,6 +53,7 @@ from pawl.core.preflight.access_gaps import access_gaps
 from pawl.core.preflight.checks.access import NO_UPGRADE_METHOD
 from pawl.core.preflight.checks.etcd_store import USER_AUTHENTICATION
 from pawl.core.preflight.connectivity import connection_failure
+from pawl.core.preflight.deletions import planned_group
 from pawl.core.preflight.excluded_workers import exclude, workers_of
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.preflight.pool_sizes import pool_sizes
@@ -380,8 +381,9 @@ def _upgrade_lagging_nodes(draft: Draft, hop: Version) -> None:
         plan_nodes(draft, min(present))
 
 
-def source_of(state: ClusterState) -> Source:
-    """Summarize the cluster state that a plan is based on, including versions and a fingerprint."""
+def source_of(state: ClusterState, upgrade: Source | None = None) -> Source:
+    """Summarize the cluster state that a plan is based on, including versions and a fingerprint.
+    A rollback passes the source of its `upgrade`, because it must change the same groups."""
     return Source(
         taken_at=state.taken_at,
         fingerprint=fingerprint(state),
@@ -391,6 +393,7 @@ def source_of(state: ClusterState) -> Source:
         disks={h.name: h.etcd_data for h in state.hosts if h.etcd_data},
         leaders=leaders(state),
         pool_sizes=pool_sizes(state),
+        groups={g.name: planned_group(state, g, upgrade) for g in state.groups} or msgspec.UNSET,
         placement={n.name: (n.host or n.name, state.pool_of(n), n.zone) for n in state.nodes},
         cordoned={n.name: n.unschedulable for n in state.nodes},
     )

@@ -14,7 +14,7 @@ from typing import Protocol
 
 from pawl.core.model.facts.groups import Group
 
-LeaseCheck = Callable[[], Awaitable[None]]
+LeaseCheck = Callable[[], Awaitable[object]]
 """Raises an error unless this pawl process still holds the Lease."""
 Gate = Callable[[], Awaitable[object]]
 """Raises an error unless a destructive change is safe now.
@@ -61,7 +61,8 @@ class GroupDriver(Protocol):
         no machine, so `size` is never less than the number of active machines.
 
         Unlike a deletion, a size is not harmless after a takeover. The driver therefore calls
-        `check_lease` immediately before each request that changes the group.
+        `check_lease` immediately before each request that changes the group. For a lower size, it
+        is a `Gate`.
         """
         ...
 

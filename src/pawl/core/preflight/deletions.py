@@ -10,8 +10,10 @@ from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.endpoints import LOOPBACK, host_and_port, is_ip
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.facts.groups import Group, Machine
+from pawl.core.model.facts.groups import Group, Machine, PlannedGroup
+from pawl.core.model.facts.machines import added_machines
 from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.plan import Source
 from pawl.core.model.plural import abbreviate
 
 ETCD_LOCATION, UNFINISHED = "PAWL-G017", "PAWL-G018"
@@ -51,16 +53,27 @@ def runs_no_etcd(state: ClusterState, group: Group, machines: Collection[Machine
     return HOLDS
 
 
+def planned_group(state: ClusterState, group: Group, upgrade: Source | None) -> PlannedGroup:
+    """Return a plan's record of a group. A rollback keeps the identity from its `upgrade`."""
+    added = {m.id for m in added_machines(state, group)}
+    return PlannedGroup(
+        identity=(upgrade.group(group.name).identity if upgrade else "") or group.identity,
+        established=tuple(m.id for m in group.machines if m.id not in added),
+    )
+
+
 def unfinished_replacements(state: ClusterState, replaced: Collection[str]) -> Iterator[Finding]:
     """Yield a finding for each replacement in pawl's Lease, with which a plan authorizes its
     completion. It is a blocker if that could delete a machine outside the `replaced` groups."""
     for progress in state.progress:
         group = state.group(progress.group)
+        added = ", ".join(m.name for m in added_machines(state, group)) if group else ""
         for record in progress.replacements if group else ():
             if record.retiring or record.discarding:
                 outcome = "completes it, which deletes this machine if it still exists"
             else:
                 outcome = "cancels it, and deletes any machine that was added for it"
+                outcome += f" (added so far: {added})" if added else ""
             deletes = group is not None and (
                 (record.surge and group.size > progress.size)
                 or any(m.id == record.machine.id for m in group.active)

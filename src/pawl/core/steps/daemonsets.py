@@ -13,7 +13,9 @@ from collections.abc import Sequence
 
 from pawl.core.drain.inventory.daemonset_gaps import DaemonSetGap, daemonset_gaps
 from pawl.core.drain.inventory.node_filters import DAEMON_TOLERATIONS, node_mismatch
+from pawl.core.drain.planning.lost_daemonsets import lost_daemonsets
 from pawl.core.engine.context import Context, Interrupted
+from pawl.core.model.conditions import HOLDS, Verdict, Violated
 from pawl.core.model.errors import Temporary
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.outages import Regression
@@ -22,6 +24,16 @@ from pawl.core.steps.applications import pause_for
 DAEMONSETS = "daemonsets"
 """The milestone that lists the DaemonSets of the node that a step replaces."""
 LABEL_POLL_SECONDS = 5.0
+
+
+async def keeps_daemonsets(ctx: Context, old: str) -> Verdict:
+    """Repeat PAWL-W128 for a node that is deleted before its successor exists."""
+    if not ctx.is_reverting:
+        for found in lost_daemonsets(await _read_workloads(ctx), [old], surge=False):
+            if not ctx.plan.accepts(found.code, found.subject):
+                why = f"{found.code} {found.subject} {found.message}"
+                return Violated(f"{why} Run `pawl runs abort`, and create a new plan.", "pause")
+    return HOLDS
 
 
 async def record_daemonsets(ctx: Context, old: str) -> None:

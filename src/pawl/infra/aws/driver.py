@@ -151,6 +151,7 @@ class AsgDriver:
             name=self._config.name,
             role=self._config.role,
             size=group.desired,
+            identity=group.arn,
             revision=" ".join(sorted(f"{t.id}:{t.version}".rstrip(":") for t in current)),
             can_surge=self._config.surge,
             hook_seconds=max((hook.timeout for hook in self._hooks), default=0.0),

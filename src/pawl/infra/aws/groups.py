@@ -66,6 +66,7 @@ class AutoScalingGroup(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     name: str
+    arn: str
     desired: int
     max_size: int
     templates: frozenset[Template]
@@ -103,6 +104,7 @@ def parse(group: Mapping[str, Any]) -> AutoScalingGroup:
     sources = (s["Identifier"] for s in group.get("TrafficSources", ()))
     return AutoScalingGroup(
         name=group["AutoScalingGroupName"],
+        arn=group.get("AutoScalingGroupARN", ""),
         desired=group["DesiredCapacity"],
         max_size=group["MaxSize"],
         templates=frozenset(map(_template, overrides or [dict(group)])),

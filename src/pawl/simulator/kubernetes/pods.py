@@ -43,6 +43,9 @@ class SimNode:
     containerd: str = ""
     boot_id: str = ""
     zone: str = ""
+    uid: str = ""
+    instance_id: str = ""
+    manual_labels: tuple[str, ...] = ()
 
 
 @dataclass

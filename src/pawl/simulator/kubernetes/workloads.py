@@ -119,6 +119,7 @@ def workload_facts(world: World) -> Workloads:
                 name=n.name,
                 labels={HOSTNAME: n.name}
                 | {d.name: "true" for d in pods.daemons if n.name in (d.labeled or ())},
+                manual_labels=n.manual_labels,
                 taints=(*n.taints, *((CORDON,) if n.unschedulable else ())),
                 unschedulable=n.unschedulable,
                 ready=pods.ready(n),

@@ -90,5 +90,5 @@ def test_every_gated_action_is_swept_and_documented() -> None:
     code = "".join(p.read_text(encoding="utf-8") for p in SOURCES)
     names = set(re.findall(r'gate\.destructive\(\s*ctx,\s*"([\w-]+)"', code))
     page = (ROOT / "docs/explanation/safety.md").read_text(encoding="utf-8")
-    assert names == {*CHANGES, "stop-member"}  # No healthy run has that action.
+    assert names == {*CHANGES, "stop-member", "cancel-launch"}  # No healthy run has these.
     assert names == set(re.findall(r"^\| [^|]+\(`([\w-]+)`\) \|", page, re.MULTILINE))

@@ -283,6 +283,8 @@ def _nodes(
     return tuple(
         Node(
             name=n.metadata.name,
+            uid=n.metadata.uid,
+            instance_id=n.instance_id,
             host=host[n.metadata.name],
             zone=(n.metadata.labels or {}).get(ZONE, ""),
             kubelet=parse_reported_version(n.status.node_info.kubelet),

@@ -6,13 +6,11 @@ step records such workloads in the journal, and waits for them after the uncordo
 
 from __future__ import annotations
 
-import msgspec
 from msgspec.structs import replace
 
 from pawl.core.drain.execution.drain_messages import format_readiness
 from pawl.core.drain.execution.drain_order import WorkloadDrain
 from pawl.core.engine.context import Context
-from pawl.core.model.json_input import decode_json
 from pawl.core.model.kube.owners import is_custom
 from pawl.core.model.run_state import NODE_BOUND
 from pawl.core.ports.kube import Pod, ReplicaStatus
@@ -49,21 +47,15 @@ def is_at_limit(ctx: Context, pod: Pod, settings: WorkloadDrain, status: Replica
     # After a scale-up, a ReplicaSet's pods can wait for this node without having been evicted.
     is_only_drain = not ctx.quarantined and ctx.drains.busy_nodes() <= {pod.node}
     may_be_scale_up = is_only_drain and pod.owner.startswith("ReplicaSet/")
-    if status.pending and (may_be_scale_up or pod.workload in _node_bound(ctx)):
+    if status.pending and (may_be_scale_up or ctx.has_reached(NODE_BOUND + pod.workload)):
         unavailable = min(unavailable, len(status.starting) + status.ready - ready)
     return unavailable >= max(1, min(settings.max_concurrent, expected - 1))
 
 
-def _node_bound(ctx: Context) -> dict[str, int]:
-    return decode_json(ctx.milestone(NODE_BOUND) or "{}", dict[str, int])
-
-
 def record_node_bound(ctx: Context, workload: str, ready: int) -> None:
     """Record that a workload needs the step's node to return to `ready` Ready pods."""
-    ctx.reach(
-        NODE_BOUND,
-        msgspec.json.encode({workload: ready} | _node_bound(ctx), order="sorted").decode(),
-    )
+    if not ctx.has_reached(NODE_BOUND + workload):
+        ctx.reach(NODE_BOUND + workload, str(ready))
 
 
 async def wait_for_node_bound_pods(ctx: Context, node: str) -> None:
@@ -71,8 +63,8 @@ async def wait_for_node_bound_pods(ctx: Context, node: str) -> None:
     `policy.timeouts.eviction`, pause the run unless it is a rollback."""
 
     async def blocker() -> str | None:
-        for workload, ready in _node_bound(ctx).items():
-            status = await ctx.ports.kube.replica_status(workload)
+        for workload, value in sorted(ctx.milestones(NODE_BOUND).items()):
+            ready, status = int(value), await ctx.ports.kube.replica_status(workload)
             if is_short(workload, status, ready):
                 status = replace(status, desired=max(ready, status.desired))
                 ctx.safe_point()

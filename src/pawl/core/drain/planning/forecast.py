@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from pawl.core.drain.inventory.constraints import PASSIVE_METHODS
+from pawl.core.drain.planning.lost_daemonsets import lost_daemonsets
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.node_groups import NodeGroup, node_groups
 from pawl.core.drain.planning.obstacles import Obstacle
@@ -193,6 +194,7 @@ def _forecast(
             others.append(o)
     bound = {o.workload: o.nodes for o in others if o.code == "PAWL-W121"}
     services = list(single_endpoint_obstacles(facts, set(nodes), moving, bound))
+    others += lost_daemonsets(facts, scenario.deleted, surge=replaced)
     if replaced:
         others += _zone_obstacles(facts, state, nodes, moving)
     return DrainForecast(

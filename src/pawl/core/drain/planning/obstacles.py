@@ -50,6 +50,7 @@ CODES: dict[str, str] = {
     "PAWL-W123": "a requested move method cannot be used",
     "PAWL-W124": "a restarted pod may be Ready only as the leader",
     "PAWL-W125": "a pod can return to a drained node",
+    "PAWL-W128": "a DaemonSet depends on a manual node label",
 }
 """The title of each finding code that `pawl check workloads` reports. The codes are described in
 docs/reference/findings.md."""

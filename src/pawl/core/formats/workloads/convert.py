@@ -52,6 +52,7 @@ def node(item: o.NodePart) -> Node:
     return Node(
         name=item.metadata.name,
         labels=item.metadata.labels or {},
+        manual_labels=item.metadata.manual_labels,
         taints=item.spec.taints or (),
         unschedulable=item.spec.unschedulable,
         ready=item.status.ready,

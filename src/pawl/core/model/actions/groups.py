@@ -20,7 +20,9 @@ REVISION = "revision"
 """The milestone that stores the revision of the published template."""
 IMAGES = "add-on-images"
 """The milestone that lists the add-on images before a control plane template is published."""
-LASTING_MILESTONES = (SUCCESSORS, REVISION, IMAGES)
+ESTABLISHED = "established"
+"""The milestone that extends `PlannedGroup.established`, with IDs separated by spaces."""
+LASTING_MILESTONES = (SUCCESSORS, REVISION, IMAGES, ESTABLISHED)
 """The milestones that are kept after their step is done, because later steps read them."""
 
 

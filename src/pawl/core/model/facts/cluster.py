@@ -135,6 +135,9 @@ class Node(Fact, frozen=True, kw_only=True):
     """
 
     name: str
+    uid: str = ""
+    instance_id: str = ""
+    """The last segment of the provider ID."""
     host: str = ""
     zone: str = ""
     kubelet: str | None = None
@@ -155,6 +158,11 @@ class Node(Fact, frozen=True, kw_only=True):
     pods: int = 0
     volumes_attached: int = 0
     unmanaged_kind: UnmanagedNodeKind = ""
+
+    @property
+    def reporter(self) -> str:
+        """Return a value that changes when another machine's kubelet takes over the Node."""
+        return f"{self.machine_id} {self.boot_id} {self.kubelet}"[:200]
 
     @property
     def containerd(self) -> str:

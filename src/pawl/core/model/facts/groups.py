@@ -73,6 +73,8 @@ class Group(Fact, frozen=True, kw_only=True):
 
     Attributes:
         size: The desired number of machines.
+        identity: Distinguishes the group from one of the same name in another account, such as an
+            ARN. It is "" if unknown.
         machines: The existing machines, including those that are launching or terminating.
         revision: Identifies the template that a new machine would get, with aliases such as
             `$Latest` resolved. Only a template change alters it. It is "" if unknown.
@@ -86,6 +88,7 @@ class Group(Fact, frozen=True, kw_only=True):
     name: str
     role: GroupRole
     size: int
+    identity: str = ""
     machines: tuple[Machine, ...] = ()
     revision: str = ""
     can_surge: bool = False
@@ -111,6 +114,18 @@ class Group(Fact, frozen=True, kw_only=True):
         return indexed(self, "machines").find("name", host)
 
 
+class PlannedGroup(Fact, frozen=True, kw_only=True):
+    """A group when a plan was made.
+
+    Attributes:
+        identity: Its `Group.identity`.
+        established: The IDs of its machines, except those that an unfinished replacement added.
+    """
+
+    identity: str = ""
+    established: tuple[str, ...] = ()
+
+
 class Replacement(Fact, frozen=True, kw_only=True):
     """The progress of one unfinished machine replacement.
 
@@ -118,6 +133,7 @@ class Replacement(Fact, frozen=True, kw_only=True):
         step: The ID of the step that began it.
         machine: The machine to delete.
         node: The name of that machine's node, if it has one.
+        node_uid: That node's UID.
         kubelet: Identifies the kubelet that reported that node before the deletion.
         backend: The name of that machine in the API load balancer, if it has one.
         etcd_data: That machine's `Host.etcd_data`, if pawl could read it over SSH.
@@ -132,6 +148,7 @@ class Replacement(Fact, frozen=True, kw_only=True):
     step: str
     machine: Machine
     node: str = ""
+    node_uid: str = ""
     kubelet: str = ""
     backend: str = ""
     etcd_data: str = ""

@@ -63,13 +63,18 @@ def remaining(state: ClusterState, group: Group, source: str, target: str) -> li
     return [m for m in group.active if is_old(m)]
 
 
+def added_machines(state: ClusterState, group: Group) -> list[Machine]:
+    """Return the machines that unfinished replacements have added, according to pawl's Lease."""
+    for progress in (p for p in state.progress if p.group == group.name and p.replacements):
+        others = set(progress.known) - {r.successor for r in progress.replacements}
+        return [m for m in group.machines if m.id not in others]
+    return []
+
+
 def in_replacement(state: ClusterState) -> set[str]:
     """Return the host and node names of the old and new machines of unfinished replacements."""
-    names: set[str] = set()
-    for progress in (p for p in state.progress if p.replacements):
-        group = state.group(progress.group)
-        others = set(progress.known) - {r.successor for r in progress.replacements}
-        names.update(m.name for m in (group.machines if group else ()) if m.id not in others)
+    names = {m.name for group in state.groups for m in added_machines(state, group)}
+    for progress in state.progress:
         names.update(name for r in progress.replacements for name in (r.machine.name, r.node))
     names.discard("")
     return names | {node.name for node in map(state.node_on, names) if node}

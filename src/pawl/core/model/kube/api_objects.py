@@ -376,8 +376,36 @@ class NodeStatusPart(ApiStruct, frozen=True, kw_only=True):
         return has_ready_condition(self.conditions)
 
 
+class _OwnedMetadata(ApiStruct, frozen=True, kw_only=True):
+    labels: dict[str, object] = field(name="f:labels", default_factory=dict)
+
+
+class _OwnedFields(ApiStruct, frozen=True, kw_only=True):
+    metadata: _OwnedMetadata | None = field(name="f:metadata", default=None)
+
+
+class _FieldManager(ApiStruct, frozen=True, kw_only=True):
+    manager: str = ""
+    owned: _OwnedFields | None = field(name="fieldsV1", default=None)
+
+
+class NodeMetaPart(MetaPart, frozen=True, kw_only=True):
+    managed_fields: tuple[_FieldManager, ...] | None = None
+
+    @property
+    def manual_labels(self) -> tuple[str, ...]:
+        """The keys of the labels that only kubectl, Terraform or the Python client (Ansible) owns.
+        Unlike a kubelet or a controller, these tools do not label a new node by themselves."""
+        manual, automatic = set[str](), set[str]()
+        for entry in self.managed_fields or ():
+            if entry.owned and entry.owned.metadata:
+                is_manual = entry.manager.startswith(("kubectl", "Terraform", "OpenAPI-Generator"))
+                (manual if is_manual else automatic).update(entry.owned.metadata.labels)
+        return tuple(sorted(key[2:] for key in manual - automatic if key.startswith("f:")))
+
+
 class NodePart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+    metadata: NodeMetaPart = NodeMetaPart()
     spec: NodeSpecPart = NodeSpecPart()
     status: NodeStatusPart = NodeStatusPart()
 

@@ -423,10 +423,12 @@ class Quota(Namespaced, frozen=True, kw_only=True):
 
 
 class Node(FrozenStruct, frozen=True, kw_only=True):
-    """A node as the scheduler sees it. `attachable` is the limit of volumes by CSI driver."""
+    """A node as the scheduler sees it. `attachable` is the limit of volumes by CSI driver.
+    `manual_labels` are the keys of the labels that were set with kubectl or a similar tool."""
 
     name: str
     labels: dict[str, str] = {}
+    manual_labels: tuple[str, ...] = ()
     taints: tuple[Taint, ...] = ()
     unschedulable: bool = False
     ready: bool = True

@@ -278,7 +278,7 @@ def _plan(
     rollback = Plan(
         cluster=plan.cluster,
         target=draft.target,
-        source=source_of(state),
+        source=source_of(state, plan.source),
         origin=Origin(
             run=view.run,
             to_step=kept,

@@ -209,6 +209,14 @@ def membership(facts: Facts) -> Iterator[Finding]:
                 "and delete those that have failed.",
                 warn=group.role == "worker" and len(foreign) < len(group.active),
             )
+        elif not (group.size or group.active or group.identity):
+            yield finding(
+                "G015",
+                _subject(group),
+                "has no machines and no ID, so pawl cannot distinguish it from a group of the same "
+                "name in another account.",
+                "Add `id` to the output of its `list` command (docs/how-to/group-commands.md).",
+            )
 
 
 @check(G016="maintenance cannot run on a group's machines")

@@ -11,9 +11,9 @@ from pawl.core.drain.execution.node_markers import observe_nodes
 from pawl.core.engine import gate
 from pawl.core.engine.context import Context
 from pawl.core.model.actions.action import is_unread
-from pawl.core.model.conditions import Verdict
+from pawl.core.model.conditions import HOLDS, Verdict, Violated
 from pawl.core.model.errors import StepFailed, Temporary
-from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.facts.groups import Group, GroupProgress, Machine, Replacement
 from pawl.core.ports.groups import Gate
 from pawl.core.steps.groups import ownership
@@ -91,7 +91,9 @@ class GroupControl:
                 await self._store(lambda p: replace(p, requested_size=0))
             raise
 
-    async def begin(self, machine: Machine, node: str, *, surge: bool, etcd_data: str) -> None:
+    async def begin(
+        self, machine: Machine, node: Node | None, *, surge: bool, etcd_data: str
+    ) -> None:
         """Record a new replacement. It supersedes a failed one whose successor is `machine`."""
 
         def add(progress: GroupProgress) -> GroupProgress:
@@ -103,7 +105,13 @@ class GroupControl:
                 progress = replace(progress, size=group.size, known=known)
             data = failed[0].etcd_data if failed else etcd_data
             record = Replacement(
-                step=self._step, machine=old, node=node, surge=surge, etcd_data=data
+                step=self._step,
+                machine=old,
+                node=node.name if node else "",
+                node_uid=node.uid if node else "",
+                kubelet=node.reporter if node else "",
+                surge=surge,
+                etcd_data=data,
             )
             size = group.size + 1 if surge else 0
             progress = replace(progress, peak_size=max(size, progress.peak_size))
@@ -111,6 +119,8 @@ class GroupControl:
 
         async with self._exclusive() as group:
             ownership.select_for_deletion(self._ctx, machine)
+            if not self._others(self.progress):
+                ownership.establish(self._ctx, self.name, (m.id for m in group.active))
             await self._store(add)
 
     async def end(self, *, keep_surge: bool = False) -> None:
@@ -131,6 +141,7 @@ class GroupControl:
             old, known = self.record.machine, set(self.progress.known)
             if (found := group.machine(self.record.successor)) and not found.terminating:
                 return found
+            known |= ownership.established(self._ctx, self.name)
             keeps_name = old.keeps_name and not self.record.surge
             new = [m for m in group.active if m.id not in known]
             found = next((m for m in new if m.name == old.name or not keeps_name), None)
@@ -152,10 +163,22 @@ class GroupControl:
             return self.record.surge and group.size > self.progress.size + surges
 
     async def cancel_launch(self) -> None:
-        """Lower the size after a surge that produced no machine."""
+        """Lower the size after a surge that produced no machine. If one has appeared by then, the
+        group would choose a machine and delete it without a drain."""
+
+        async def has_vacancy() -> Verdict:
+            now = await self.describe(fresh=True)
+            if len(now.active) < now.size == group.size:
+                return HOLDS
+            return Violated(f"group {self.name} has just launched a machine or changed its size.")
+
+        ctx, conditions = self._ctx, [self.is_authorized, has_vacancy]
         async with self._exclusive() as group:
             if len(group.active) < group.size:
-                await self._resize(group.size - 1)
+                async with gate.deferred(
+                    gate.destructive(ctx, "cancel-launch", self.name, conditions, on_host=False)
+                ) as before_change:
+                    await self.driver.surge(group.size - 1, before_change)
 
     async def retire(self, before_change: Gate) -> None:
         """Delete the recorded machine, which also ends the surge."""

@@ -94,6 +94,26 @@ async def _keeps_api(ctx: Context, action: ReplaceMachine, control: GroupControl
     return verdict
 
 
+async def existing_hosts(ctx: Context, control: GroupControl) -> set[str]:
+    """Return the names of the cluster's hosts, without the group's terminating machines."""
+    others = {h.name for h in ctx.state.hosts if h.group != control.name}
+    return others | {m.name for m in (await control.describe()).active}
+
+
+async def is_orphan(ctx: Context, control: GroupControl, name: str) -> Verdict:
+    """Check that no existing machine uses a Node. A successor with the old machine's name or
+    address uses it once its kubelet has reported, and a kubelet registers only once."""
+    hosts, record = await existing_hosts(ctx, control), control.unfinished
+    node = (await observe_nodes(ctx)).node(name)
+    if node is None:
+        return Unknown(f"the API does not list node {name}.")
+    if node.host not in hosts or (
+        record and (record.node, record.kubelet) == (name, node.reporter)
+    ):
+        return HOLDS
+    return Violated(f"node {name} now belongs to the machine {node.host}.")
+
+
 async def is_unused(ctx: Context, name: str) -> Verdict:
     """Check that a Node is drained or has stopped reporting. A machine that its group no longer
     lists may only have been detached, and still run its pods."""

@@ -6,9 +6,12 @@ write access to pawl's Lease can add records to it. Neither is sufficient for a 
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from pawl.core.engine.context import Context
-from pawl.core.model.actions import ReplaceMachine, VerifyGroup
+from pawl.core.model.actions import PublishTemplate, ReplaceMachine, VerifyGroup
 from pawl.core.model.actions.action import is_unread
+from pawl.core.model.actions.groups import ESTABLISHED, GroupAction
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.groups import Group, Machine, Replacement
@@ -21,7 +24,14 @@ _SELECTED = "selected"
 
 async def belongs_to_cluster(ctx: Context, group: Group) -> Verdict:
     """Check that a driver's listing shows this cluster's machines. A known machine ID proves that
-    even while the API is down."""
+    even while the API is down. If no machine has joined, only the group's identity proves it."""
+    identity = ctx.plan.source.group(group.name).identity
+    if identity not in ("", group.identity):
+        return Violated(
+            f"the driver of group {group.name} does not list this cluster's machines, because the "
+            f"group is no longer {identity}. Check the account (AWS_PROFILE). If the group was "
+            "recreated, create a new plan."
+        )
     progress, actions = ctx.fence.progress_of(group.name), (s.action for s in ctx.plan.steps)
     planned = [
         a for a in actions if isinstance(a, ReplaceMachine) and a.group == group.name and a.machine
@@ -40,20 +50,37 @@ async def belongs_to_cluster(ctx: Context, group: Group) -> Verdict:
             for a in planned[-1:]
             for m in machines.remaining(state, group, a.source, a.target)
         )
-    else:  # The group is scaled to zero, or pawl has deleted its only machine.
+    else:  # The group is scaled to zero, or all of its machines have been replaced.
         nodes = {n for n, (_, pool, _) in ctx.plan.source.placement.items() if pool == group.name}
         nodes -= set(deleted.values())
         has_nodes = any(n.ready and not n.host and n.name in nodes for n in state.nodes)
-        may_be_empty = group.role == "worker" or bool(deleted)
-        is_own = may_be_empty and not has_nodes and len(group.active) <= len(deleted)
-        is_own = is_own and len(progress.known) <= len(deleted)
+        has_deleted_all = max(len(group.active), len(progress.known), 1) <= len(deleted)
+        is_own = not has_nodes and (has_deleted_all or (group.role == "worker" and bool(identity)))
     if is_own:
         return HOLDS
     return Violated(
         f"the driver of group {group.name} does not list this cluster's machines. Check the "
         "account or workspace (AWS_PROFILE, TF_WORKSPACE). If it is correct, make sure that at "
-        "least one of the group's machines has joined the cluster, and create a new plan."
+        "least one of the group's machines has joined the cluster, or that its `list` command "
+        "prints an `id`. Then create a new plan."
     )
+
+
+def established(ctx: Context, group: str) -> set[str]:
+    """Return the IDs of the machines that no unfinished surge has added, according to the plan and
+    the journal. pawl never deletes one of them as surplus."""
+    steps = (
+        s for s in ctx.plan.steps if isinstance(s.action, GroupAction) and s.action.group == group
+    )
+    view = ctx.view()
+    recorded = (view.step(s.id).milestones.get(ESTABLISHED, "") for s in steps)
+    return {*ctx.plan.source.group(group).established, *" ".join(recorded).split()}
+
+
+def establish(ctx: Context, group: str, machine_ids: Iterable[str]) -> None:
+    """Add machines to `established`."""
+    if new := sorted(set(machine_ids) - established(ctx, group)):
+        ctx.reach(ESTABLISHED, " ".join((*(ctx.milestone(ESTABLISHED) or "").split(), *new)))
 
 
 def select_for_deletion(ctx: Context, machine: Machine) -> None:
@@ -74,6 +101,9 @@ def is_authorized(ctx: Context, group: Group, record: Replacement) -> Verdict:
     """Check that the journal or the approved plan covers a replacement in the Lease."""
     listed = group.machine(record.machine.id)
     is_consistent = listed is None or listed.name == record.machine.name
+    if record.discarding or (record.surge and not record.retiring):
+        surplus = record.machine.id if record.discarding else record.successor
+        is_consistent = is_consistent and surplus not in established(ctx, group.name)
     if is_consistent and (is_selected(ctx, record.machine) or _is_planned(ctx, group, record)):
         return HOLDS
     return Violated(
@@ -92,7 +122,15 @@ def _is_planned(ctx: Context, group: Group, record: Replacement) -> bool:
         return False
     if all(m.id != record.machine.id for m in group.active):
         return True
+    old = {m.id for m in machines.remaining(ctx.state, group, action.source, action.target)}
     if record.discarding:
-        return group.surges and group.size > planned_size(ctx.plan, group)
-    old = machines.remaining(ctx.state, group, action.source, action.target)
-    return any(m.id == record.machine.id for m in old)
+        # A journal that contains the publication would also contain the selection.
+        has_journal = any(
+            isinstance(s.action, PublishTemplate)
+            and (s.action.group, s.action.target) == (group.name, action.target)
+            and ctx.view().step(s.id).done
+            for s in ctx.plan.steps
+        )
+        is_surplus = group.surges and group.size > planned_size(ctx.plan, group)
+        return is_surplus and not has_journal and record.machine.id not in old
+    return record.machine.id in old

@@ -87,6 +87,8 @@ class MachineReplacement:
         if not surge:
             note = await self._verify_successor()
         new = (await control.describe()).machine(control.record.successor)
+        if new:
+            ownership.establish(self._step_ctx, control.name, [new.id])
         if new and (node := (await observe_cluster(ctx)).node_on(new.name)):
             await set_scale_down(ctx, node.name, disabled=False)
         if was_gone and await control.has_surplus():
@@ -103,7 +105,8 @@ class MachineReplacement:
         if node := ctx.state.node_on(new.name):
             earlier = (self._step_ctx.milestone(SUCCESSORS) or "").split()
             self._step_ctx.reach(SUCCESSORS, " ".join(dict.fromkeys((*earlier, node.name))))
-        return await successor.enter_service(ctx, action, new)
+        note = successor.check_inheritance(ctx, self._control.record, node) if node else ""
+        return note + await successor.enter_service(ctx, action, new)
 
     async def _taint_old_nodes(self) -> None:
         """Taint the group's old workers, so that an evicted pod rarely has to move twice."""

@@ -14,7 +14,7 @@ from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.conditions import HOLDS, Verdict, Violated
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
-from pawl.core.model.facts.cluster import ClusterState, Node
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Replacement
 from pawl.core.model.plural import counted
 from pawl.core.ports.balancer import Balancer
@@ -23,7 +23,12 @@ from pawl.core.steps import api_server, etcd_health, nodes
 from pawl.core.steps.controllers import release_lease
 from pawl.core.steps.cordons import uncordon
 from pawl.core.steps.groups.control import GroupControl, observe_cluster
-from pawl.core.steps.groups.deletion_checks import is_unused, machine_conditions
+from pawl.core.steps.groups.deletion_checks import (
+    existing_hosts,
+    is_orphan,
+    is_unused,
+    machine_conditions,
+)
 from pawl.core.steps.groups.successor import POLL_SECONDS, unhealthy_reason
 from pawl.core.steps.node_checks import DRAINED, has_no_local_data, has_no_pods
 
@@ -114,7 +119,6 @@ async def delete(ctx: Context, action: ReplaceMachine, control: GroupControl) ->
         every=POLL_SECONDS,
         interruptible=True,
     )
-    await _release_node_name(ctx, control)
     if action.role == "control-plane" and not control.record.machine.keeps_name:
         for name in CONTROLLERS:  # The other instances need not wait for the Lease to expire.
             await release_lease(ctx, name, control.record.node or action.host)
@@ -137,7 +141,8 @@ async def _deletion(
         await control.update(
             retiring=True,
             node=action.node,
-            kubelet=_kubelet_of(node) if node else "",
+            node_uid=node.uid if node else "",
+            kubelet=node.reporter if node else "",
             backend=entry.name if entry else "",
         )
     try:
@@ -150,26 +155,14 @@ async def _deletion(
         raise
 
 
-def _kubelet_of(node: Node) -> str:
-    """Return a value that changes when another machine's kubelet takes over the Node."""
-    return f"{node.machine_id} {node.boot_id} {node.kubelet}"[:200]
-
-
 async def _release_node_name(ctx: Context, control: GroupControl) -> None:
-    """Delete the Node of a deleted machine before a successor of the same name can inherit its
-    labels and provider ID. After that, the Node is kept, because a kubelet registers only once."""
+    """Delete the Node of a deleted machine as early as possible, before a successor of the same
+    name can inherit its labels and provider ID."""
     record = control.record
     if record.surge or not (record.machine.keeps_name and record.node) or await is_active(control):
         return
-
-    async def is_old() -> Verdict:
-        node = (await observe_nodes(ctx)).node(record.node)
-        if node and _kubelet_of(node) == record.kubelet:
-            return HOLDS
-        return Violated(f"node {record.node} no longer belongs to the old machine.")
-
-    if await is_old() == HOLDS:
-        await _delete_node(ctx, record.node, is_old)
+    if await is_unused(ctx, record.node) == HOLDS:
+        await _delete_orphan(ctx, control, record.node)
 
 
 def _shutdown_blocker(
@@ -189,19 +182,19 @@ def _shutdown_blocker(
 
 async def remove_leftovers(ctx: Context, control: GroupControl, node: str, backend: str) -> None:
     """Delete a Node object and a load balancer backend, unless an existing host uses them."""
-    group, state = await control.describe(), await observe_cluster(ctx)
-    hosts = {m.name for m in group.active} | {h.name for h in state.hosts if h.group != group.name}
-    if node and (found := (await observe_nodes(ctx)).node(node)) and found.host not in hosts:
 
-        async def blocker() -> str | None:
-            ctx.safe_point()
-            is_running = isinstance(await is_unused(ctx, node), Violated)
-            return f"node {node} is still running without its group." if is_running else None
+    async def blocker() -> str | None:
+        if await is_orphan(ctx, control, node) != HOLDS or await is_unused(ctx, node) == HOLDS:
+            return None
+        ctx.safe_point()
+        return f"node {node} is still running without its group."
 
+    await observe_cluster(ctx)
+    if node:
         if await ctx.poll(blocker, LOST_SECONDS, POLL_SECONDS) and ctx.view().aborted:
             return
-        if ctx.state.node(node):
-            await _delete_node(ctx, node)
+        await _delete_orphan(ctx, control, node)
+    hosts = await existing_hosts(ctx, control)
     balancer = ctx.ports.balancer
     if balancer is None or not backend:
         return
@@ -221,10 +214,11 @@ async def _is_backend_unused(control: GroupControl, balancer: Balancer, backend:
     return HOLDS
 
 
-async def _delete_node(ctx: Context, name: str, *conditions: gate.Check) -> None:
-    unused = partial(is_unused, ctx, name)
-    async with gate.destructive(ctx, "delete-node", name, [unused, *conditions], on_host=False):
-        await ctx.ports.kube.delete_node(name)
+async def _delete_orphan(ctx: Context, control: GroupControl, name: str) -> None:
+    conditions = [partial(is_unused, ctx, name), partial(is_orphan, ctx, control, name)]
+    if await is_orphan(ctx, control, name) == HOLDS:
+        async with gate.destructive(ctx, "delete-node", name, conditions, on_host=False):
+            await ctx.ports.kube.delete_node(name)
 
 
 async def _wait_for_detach(ctx: Context, name: str) -> None:

@@ -14,6 +14,7 @@ from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.plural import counted
+from pawl.core.steps.daemonsets import keeps_daemonsets
 from pawl.core.steps.executors import performs
 from pawl.core.steps.groups import etcd_disk, retirement, successor, template
 from pawl.core.steps.groups.control import GroupControl, observe_cluster
@@ -84,9 +85,11 @@ async def _begin(ctx: Context, action: ReplaceMachine, control: GroupControl) ->
         await _wait_for(ctx, partial(_driver_blocker, group.name))
     if node := ctx.state.node_on(old.name):
         await gate.require(ctx, partial(has_no_local_data, ctx, node.name))
+        if not action.surge:
+            await gate.require(ctx, partial(keeps_daemonsets, ctx, node.name))
     await control.hold()
     data = await etcd_disk.read_identity(ctx, old.name) if action.role == "etcd" else None
-    await control.begin(old, node.name if node else "", surge=action.surge, etcd_data=data or "")
+    await control.begin(old, node, surge=action.surge, etcd_data=data or "")
 
 
 def _select(ctx: Context, action: ReplaceMachine, group: Group) -> Machine | None:

@@ -6,12 +6,14 @@ from itertools import product
 
 from msgspec.structs import replace
 
+from pawl.core.engine import gate
 from pawl.core.engine.context import Context
 from pawl.core.model.actions import ReplaceMachine
+from pawl.core.model.conditions import Violated
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import machines
-from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.facts.groups import GroupRole, Machine
+from pawl.core.model.facts.cluster import ClusterState, Node
+from pawl.core.model.facts.groups import GroupRole, Machine, Replacement
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.text import single_line
 from pawl.core.model.version import release_prefix
@@ -73,6 +75,8 @@ def _mismatch(action: ReplaceMachine, new: Machine, state: ClusterState) -> str 
     }
     if action.role == "control-plane":
         versions["kubelet"] = (node.kubelet if node else "") or ""
+    if node and node.is_lost:  # An earlier machine with this name or address may have left it.
+        versions.pop("kubelet", None)
     for component, version in versions.items():
         if version and action.target and not machines.is_release(version, action.target):
             return f"{component} on the new machine {host} runs {version}, not {action.target}."
@@ -142,6 +146,25 @@ async def wait_until_healthy(
             raise BadMachine(f"{reason} pawl waited for {seconds:.0f} s.")
         ctx.waiting(str(reason))
         await ctx.sleep(POLL_SECONDS)
+
+
+def check_inheritance(ctx: Context, record: Replacement, node: Node) -> str:
+    """Return a note if the successor's kubelet took over the old Node before pawl could delete it.
+    A kubelet applies its configured labels, taints and provider ID only to a Node that it creates.
+
+    Raises:
+        Interrupted: The Node has the deleted machine's provider ID, and the run was paused.
+    """
+    if not node.uid or node.uid != record.node_uid:
+        return ""
+    if node.instance_id == record.machine.id:
+        why = (
+            f"The new machine has inherited Node {node.name} with the provider ID of the deleted "
+            f"machine {record.machine.id}. Run `kubectl delete node {node.name}`, restart the new "
+            "machine or its kubelet, then run `pawl run`."
+        )
+        gate.enforce(ctx, Violated(why, "pause"))
+    return f"; it has inherited Node {node.name} with its previous labels and taints"
 
 
 async def enter_service(ctx: Context, action: ReplaceMachine, new: Machine) -> str:
