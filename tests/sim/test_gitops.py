@@ -230,7 +230,7 @@ async def test_failure_in_an_earlier_run_still_blocks_promotion(repo: Repo) -> N
 
 @virtual
 async def test_revert_reports_versions_that_cannot_be_downgraded(repo: Repo) -> None:
-    repo.commit("first", dev={"kubernetes": "1.36.0"})
+    repo.commit("first", dev={"kubernetes": "1.35.0"})
     repo.commit("a slip", dev={"kubernetes": "1.37"})
     repo.commit("dev: 1.37", dev={"kubernetes": "1.37.0"})
     session, git = repo.session("dev", SimCluster()), Git(repo.at)

@@ -19,6 +19,7 @@ from pawl.core.report.proposal import render_comment
 from pawl.infra.git import Git
 from pawl.infra.terraform.plan import Change, Resource, TerraformPlan
 from pawl.simulator.cluster import SimSession
+from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.world import World
 from support.groups import SKEW_WAIVER
 from support.sim.gitops import Repo
@@ -38,9 +39,9 @@ class Environment:
     As with the `terraform` driver, the etcd template is the checkout itself.
     """
 
-    def __init__(self, at: Path) -> None:
+    def __init__(self, at: Path, etcd_version: str = "3.5.33") -> None:
         self.repo, self.git, self.directory = Repo(at), Git(at), at / "dev"
-        self.cluster, self.has_new_image = grouped(elections=None), False
+        self.cluster, self.has_new_image = grouped(elections=None, etcd_version=etcd_version), False
         self.groups, config = self.cluster.world.groups, self.cluster.config
         self._own_plans: set[str] = set()
         self._jobs = count()
@@ -99,7 +100,7 @@ class Environment:
 
 
 @virtual
-async def test_minor_upgrade_is_planned_applied_and_promoted_but_not_reverted(
+async def test_minor_upgrade_is_planned_applied_promoted_and_reverted(
     tmp_path: Path,
 ) -> None:
     dev = Environment(tmp_path)
@@ -125,10 +126,18 @@ async def test_minor_upgrade_is_planned_applied_and_promoted_but_not_reverted(
     assert '+  "kubernetes_version": "v1.37.0"' in dev.repo.git("show", promotion.branch)
 
     reverted = await revert(dev.session(), dev.git, "dev", dev)
-    assert set(reverted.blockers) == {"kubernetes"}
-    dev.repo.commit("a plain git revert", dev=OLD)
-    with pytest.raises(Refused, match="PAWL-"):
-        await dev.job()
+    assert not reverted.blockers
+    dev.repo.git("revert", "--no-edit", "HEAD")
+    comment = render_comment(await propose(dev.session(), "dev", dev, dev.git))
+    assert "**rolls back**" in comment
+    assert "Rollback readiness" in comment
+    assert [await dev.job(), await dev.job()] == ["done", ""]
+    assert dev.running() == ["3.5.33", "1.36.0", "1.36.0"]
+    assert [g.launches for g in dev.groups.values()] == [6, 6, 6]
+
+    dev.repo.git("revert", "--no-edit", "HEAD")
+    assert await dev.job() == "done"
+    assert dev.running() == ["3.6.14", "1.37.0", "1.37.0"]
     assert_settled(dev.cluster)
 
 
@@ -166,44 +175,45 @@ async def test_failed_canary_leaves_the_worker_template_and_can_be_reverted(tmp_
     assert_settled(dev.cluster)
 
 
-@pytest.mark.parametrize(
-    ("merged", "stays", "running"),
-    [
-        (OLD | {"kubernetes_version": "v1.37.0"}, "kubernetes", ["3.5.33", "1.37.0", "1.36.0"]),
-    ],
-)
 @virtual
-async def test_revert_during_a_run_rolls_back_what_it_can(
-    tmp_path: Path, merged: dict[str, str], stays: str, running: list[str]
-) -> None:
-    dev = Environment(tmp_path)
-    workers, message = dev.groups["default"], f"{stays} cannot be rolled back"
-    dev.repo.commit("upgrade", dev=merged)
+async def test_revert_during_a_run_rolls_back_what_it_can(tmp_path: Path) -> None:
+    dev = Environment(tmp_path, etcd_version="3.4.16")
+    workers, message = dev.groups["default"], "etcd cannot be rolled back"
+    dev.repo.commit("upgrade", dev=MINOR | {"etcd_version": "v3.5.33"})
     dev.cluster.world.on("after", "retire", "worker-1", lambda _: setattr(workers, "boots", False))
     assert await dev.job() == "failed"
     workers.boots = True
-    dev.repo.commit("Revert", dev=OLD)
+    dev.repo.commit("Revert", dev=OLD | {"etcd_version": "v3.4.16"})
     assert message in render_comment(await propose(dev.session(), "dev", dev))
     with pytest.raises(Refused, match=f"(?s){message}.*has rolled back the other changes"):
         await dev.job()
-    assert (dev.running(), workers.version) == (running, "1.36.0")
+    assert (dev.running(), workers.version) == (["3.5.33", "1.36.0", "1.36.0"], "1.36.0")
     assert_settled(dev.cluster)
 
 
+@pytest.mark.parametrize("loses_journal", [False, True])
+@pytest.mark.parametrize(
+    "point", [("surge", "default"), ("surge", "control-plane"), ("retire", "etcd-1")]
+)
 @virtual
-async def test_revert_keeps_a_run_that_cannot_be_rolled_back(tmp_path: Path) -> None:
+async def test_killed_rollback_is_completed_by_the_next_job(
+    tmp_path: Path, point: tuple[str, str], loses_journal: bool
+) -> None:
     dev = Environment(tmp_path)
-    group, minor = dev.groups["control-plane"], OLD | {"kubernetes_version": "v1.37.0"}
-    dev.repo.commit("upgrade", dev=minor)
-    for host in group.revisions:
-        dev.cluster.world.on(
-            "after", "retire", host, lambda _: setattr(group, "boots", group.launches < 2)
-        )
-    assert await dev.job() == "failed"
+    dev.repo.commit("upgrade", dev=MINOR)
+    assert await dev.job() == "done"
+    dev.cluster.journal = MemoryJournal()
     dev.repo.commit("Revert", dev=OLD)
-    with pytest.raises(Refused, match="is unchanged"):
+    dev.cluster.world.on("after", *point, lambda _: kill())
+    with pytest.raises(Crash):
         await dev.job()
-    assert unfinished_run(dev.cluster.journal)
+    dev.cluster.lock.release()
+    if loses_journal:
+        dev.cluster.journal = MemoryJournal()
+    assert not (await propose(dev.session(), "dev", dev, dev.git)).refused
+    assert [await dev.job(), await dev.job()] == ["done", ""]
+    assert dev.running() == ["3.5.33", "1.36.0", "1.36.0"]
+    assert_settled(dev.cluster)
 
 
 @virtual

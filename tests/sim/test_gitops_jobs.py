@@ -169,7 +169,7 @@ async def test_revert_during_an_unfinished_run_rolls_it_back(tmp_path: Path) -> 
     (run,) = jobs.cluster.journal.runs()
     jobs.repo.commit("Revert", dev=OLD)
     comment = render_comment(await propose(jobs.session(), "dev"))
-    assert f"**rolls back** the unfinished run `{run}`" in comment
+    assert f"**rolls back** run `{run}`" in comment
     assert await jobs.run_job() == "done"
     group = jobs.cluster.world.groups["etcd"]  # real drivers compare the content of templates
     group.revisions = dict.fromkeys(group.revisions, group.revision)

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.actions import ReplaceMachine
-from pawl.core.model.errors import Refused
 from pawl.core.model.events import StepDone
 from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.plan import Target
@@ -231,19 +230,16 @@ async def test_other_run_settles_a_canary_that_was_killed_at_any_effect(
         assert_settled(cluster)
 
 
-@pytest.mark.parametrize(("replaced", "path"), [(1, "best-effort"), (2, "snapshot")])
+@pytest.mark.parametrize(("replaced", "path"), [(1, "best-effort"), (2, "previous-minor")])
 @virtual
-async def test_only_the_control_plane_canary_can_be_rolled_back(replaced: int, path: str) -> None:
+async def test_partly_replaced_control_plane_can_be_rolled_back(replaced: int, path: str) -> None:
     cluster = grouped(kubelets=True)
     plan = build_plan(cluster, Target(kubernetes="1.37.0"))
     with pytest.raises(Crash):
         await run_plan(cluster, plan, hook=At("before", "hold-group", kill, nth=replaced + 1))
     paths = available_rollbacks(plan, read_run_state(cluster.journal, RUN), cluster.state())
     assert paths[0].path.name == path
-    if path == "snapshot":
-        with pytest.raises(Refused, match="P008"):
-            await roll_back(cluster, plan)
-        return
+    assert paths[-1].restores
     assert [f.code for f in (await roll_back(cluster, plan)).findings] == ["PAWL-C029"]
     assert changes(cluster, "publish") == ["control-plane 1.37.0", "control-plane 1.36.0"]
     assert versions(cluster)["kube-apiserver"] == {"1.36.0"}

@@ -4,7 +4,7 @@ The CI job can be killed and restarted at any time. It resumes from the cluster'
 does nothing if the commit is already applied. pawl refuses a commit that is not on the protected
 branch or has been superseded. It also refuses a merge if an operator has aborted or rolled back its
 run, or has upgraded the cluster to newer versions outside of Git. A merge that reverts the versions
-of an unfinished run rolls that run back.
+of an unfinished run, or of a completed minor upgrade, rolls that run back.
 """
 
 from __future__ import annotations
@@ -84,7 +84,16 @@ async def apply_merged(
         await infrastructure.prepare()  # also when resuming, since the checkout may be new
         for module in infrastructure.modules():
             require_merged(repository, module, branch)
+
+    def require_intended(plan: Plan) -> None:
+        if not again:
+            _require_not_canceled(cluster, merge, plan)
+            if reasons := out_of_band_upgrade_errors(repository, file, desired, plan):
+                raise Refused(reasons)
+
     revert = await plan_revert(cluster, desired)
+    if revert and revert.plan and not revert.is_unfinished:
+        require_intended(revert.plan)
     if infrastructure is not None:
         is_applied = await apply_terraform(
             cluster, infrastructure, before_rollout=True, resuming=bool(unfinished)
@@ -97,10 +106,7 @@ async def apply_merged(
         plan = await plan_for_versions(cluster, desired)
         if len(plan.steps) <= 1:
             return None
-        if not again:
-            _require_not_canceled(cluster, merge)
-            if reasons := out_of_band_upgrade_errors(repository, file, desired, plan):
-                raise Refused(reasons)
+        require_intended(plan)
         if needs_rehearsal(plan, cluster.config.policy):
             rehearsal = await rehearser(cluster, plan)
             _require_passed(cluster, plan, rehearsal, by=actor, accept=accept_rehearsal)
@@ -113,9 +119,10 @@ async def apply_merged(
         check_free(cluster.lock)
     if revert and revert.plan:
         journal.save_plan(revert.plan)
+        approve(cluster, revert.plan, by=actor, why=f"merge {merge.id}", commit=merge.id)
         result = await run_rollback(
             cluster,
-            unfinished,
+            revert.run,
             revert.plan,
             by=actor,
             progress=progress,
@@ -125,7 +132,7 @@ async def apply_merged(
         if result.done and revert.irreversible:
             outcome = (
                 f"Run {result.run} has rolled back the other changes. Merge the versions that etcd "
-                f"and the API servers now run, or see `pawl rollback {unfinished}`."
+                f"and the API servers now run, or see `pawl rollback {revert.run}`."
             )
             raise Refused([*revert.irreversible, outcome])
     elif revert:
@@ -149,8 +156,10 @@ async def apply_merged(
     return result
 
 
-def _require_not_canceled(cluster: Cluster, merge: Commit) -> None:
-    if cancellation := history.cancellation_reason(cluster.journal, merge):
+def _require_not_canceled(cluster: Cluster, merge: Commit, plan: Plan) -> None:
+    if cancellation := history.cancellation_reason(
+        cluster.journal, merge, is_revert=plan.is_rollback
+    ):
         raise Refused(
             [
                 f"{cancellation} (merge {merge.id[:12]}). Revert that merge, or apply it again: "

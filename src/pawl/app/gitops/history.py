@@ -6,7 +6,9 @@ from pawl.app.gitops import versions_file
 from pawl.app.gitops.versions_file import DesiredVersions
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.events import Approved
+from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED
+from pawl.core.model.version import Minor, minor_of
 from pawl.core.ports.journal import Journal
 from pawl.infra.ports.repository import Commit
 
@@ -20,6 +22,24 @@ def unfinished_run(journal: Journal) -> str:
 def is_rollback(journal: Journal, run: str) -> bool:
     """Return whether a run is a rollback of an earlier run."""
     return journal.plan(read_run_state(journal, run).plan, past=True).is_rollback
+
+
+def unfinished_rollback(journal: Journal, desired: DesiredVersions) -> Plan | None:
+    """Return the plan of the unfinished run if it is a rollback to the desired versions."""
+    if not (run := unfinished_run(journal)):
+        return None
+    plan = journal.plan(read_run_state(journal, run).plan, past=True)
+    return plan if plan.is_rollback and plan.releases.items() <= desired.items() else None
+
+
+def upgrade_from(journal: Journal, minor: Minor) -> str:
+    """Return the ID of the latest run that upgraded Kubernetes from `minor`, or "" if none did."""
+    for run in journal.runs():
+        plan = journal.plan(read_run_state(journal, run).plan, past=True)
+        source = minor_of(plan.source.releases.get("kubernetes", ""))
+        if source and source <= minor < (minor_of(plan.target.kubernetes) or minor):
+            return run
+    return ""
 
 
 def conflicting_run_errors(journal: Journal, desired: DesiredVersions) -> tuple[str, ...]:
@@ -61,12 +81,13 @@ def reverted_products(journal: Journal, run: str, desired: DesiredVersions) -> s
     return changed.keys() & plan.releases.keys() if is_revert else set()
 
 
-def cancellation_reason(journal: Journal, merge: Commit) -> str | None:
+def cancellation_reason(journal: Journal, merge: Commit, *, is_revert: bool) -> str | None:
     """Describe how the upgrade that a Git merge started was aborted or rolled back. Return None if
     it was neither.
 
     Such a merge no longer counts as an approval. Otherwise the next CI job, triggered by another
-    merge or a schedule, would restart an upgrade that an operator stopped.
+    merge or a schedule, would restart an upgrade that an operator stopped. A merge that would
+    start a rollback (`is_revert`) also approves only one completed run.
     """
     approved = {
         e.digest
@@ -79,6 +100,8 @@ def cancellation_reason(journal: Journal, merge: Commit) -> str | None:
         if view.plan in approved:
             if next_run and is_rollback(journal, next_run):
                 return f"run {next_run} rolled back this upgrade"
+            if is_revert and view.outcome == "done":
+                return f"the cluster was upgraded outside of Git after run {run}"
             aborted = view.outcome == "aborted"
             return f"{view.aborted_by} aborted run {run}: {view.aborted}" if aborted else None
         next_run = run

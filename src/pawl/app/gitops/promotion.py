@@ -111,7 +111,8 @@ async def revert(
     for product, version in sorted(changed.items(), reverse=True):  # A rollback ends with etcd.
         try:
             reverted = {p: changed[p] for p in (*downgrade_plans, product)}
-            if (rollback := await plan_revert(cluster, current | reverted)) is None:
+            rollback = await plan_revert(cluster, current | reverted)
+            if rollback is None or not (rollback.is_unfinished or product in rollback.products):
                 downgrade_plans[product] = await plan_for_versions(cluster, {product: version})
             elif rollback.irreversible:
                 blockers[product] = rollback.irreversible

@@ -7,7 +7,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from pawl.app.cluster import Cluster
-from pawl.app.gitops import terraform_changes, versions_file
+from pawl.app.gitops import history, terraform_changes, versions_file
 from pawl.app.gitops.desired_plan import out_of_band_upgrade_errors, plan_for_versions
 from pawl.app.gitops.reverting import plan_revert
 from pawl.core.model.errors import PawlError, Refused
@@ -40,15 +40,16 @@ async def propose(
             affects_groups=found.affects_groups,
             policy_violations=(found.mismatch,) if found.mismatch else found.violations,
         )
+    if (resumed := history.unfinished_rollback(cluster.journal, desired)) and resumed.origin:
+        return replace(proposal, plan=resumed, reverted_run=resumed.origin.run)
     try:
         if revert := await plan_revert(cluster, desired):
-            return replace(
-                proposal,
-                plan=revert.plan,
-                reverted_run=revert.run,
-                irreversible=revert.irreversible,
-            )
-        plan = await plan_for_versions(cluster, desired)
+            proposal = replace(proposal, reverted_run=revert.run, irreversible=revert.irreversible)
+            if revert.is_unfinished or revert.plan is None:
+                return replace(proposal, plan=revert.plan)
+            plan = revert.plan
+        else:
+            plan = await plan_for_versions(cluster, desired)
     except Refused as error:
         return replace(proposal, refused=error.reasons, blockers=error.blockers)
     if repository is not None and len(plan.steps) > 1:

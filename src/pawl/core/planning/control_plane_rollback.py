@@ -15,7 +15,6 @@ from pawl.core.model.facts.cluster import ClusterState, Controller
 from pawl.core.model.facts.effective_version import effective_api_server_minor
 from pawl.core.model.version import Version
 from pawl.core.planning.api_server_stops import API_SERVER, disruption, in_upgrade_order
-from pawl.core.planning.backups import back_up
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.kubeadm import plan_config_revert
 from pawl.core.preflight import skew
@@ -65,8 +64,8 @@ def revert_finalization(draft: Draft, to: Versions, release: Version) -> None:
     to the old binary. Without emulation, one canary soaks with the old binary instead.
     """
     base, old = f"control-plane/{release}", release.minor_line
-    back_up(draft, f"{base}/backup", "Takes a snapshot before the old version changes any object.")
-    plan_config_revert(draft, release)
+    if not draft.state.groups:  # Otherwise, this step precedes the workers.
+        plan_config_revert(draft, release)
     _roll_back_controllers(draft, draft.state, to)
     newer = {
         a.host: version

@@ -26,12 +26,13 @@ from pawl.core.model.settings.add_ons import with_version
 from pawl.core.model.version import Version, keeps_newer_patch
 from pawl.core.planning import maintenance
 from pawl.core.planning.backups import add_point_of_no_return, back_up
-from pawl.core.planning.draft import DRAIN_IMPACT, FINALIZE_APPROVAL, Draft
+from pawl.core.planning.draft import DRAIN_IMPACT, FINALIZE_APPROVAL, ROLLBACK_CAVEAT, Draft
 from pawl.core.planning.rollout import roll_out, rollout_order
 
 
-def plan_control_plane_groups(draft: Draft, target: Version) -> None:
-    """Add the steps that replace the control plane machines, one at a time."""
+def plan_control_plane_groups(draft: Draft, target: Version, *, soaks: bool = True) -> None:
+    """Add the steps that replace the control plane machines, one at a time. With `soaks`, the first
+    one is a canary."""
     groups = [g for g in draft.state.groups if g.role == "control-plane"]
     old = [(g, host) for g in groups for host in _old_hosts(draft, g, target)]
     # A machine that is down goes first. Leaders go last, so that leadership moves only once.
@@ -39,7 +40,7 @@ def plan_control_plane_groups(draft: Draft, target: Version) -> None:
     old.sort(key=lambda it: (draft.state.is_serving(it[1]), it[1] in leaders, it[1]))
     if old and not draft.is_rollback:
         _guard_control_plane(draft, target, [v for g in groups for v in _versions(draft, g)])
-    needs_soak = len(old) >= len(draft.state.api_servers) - 1 and not draft.is_rollback
+    needs_soak = len(old) >= len(draft.state.api_servers) - 1 and soaks
     for index, (group, host) in enumerate(old):
         publish(draft, group, target)
         _replace(draft, group, host, target)
@@ -67,8 +68,8 @@ def _guard_control_plane(draft: Draft, target: Version, running: Sequence[Versio
     back_up(draft, f"{base}/backup", "Takes an etcd snapshot before the template changes.")
     if min(running, default=target).minor_line < new:
         consequence = (
-            f"After this step, the group can launch a {new} API server at any time. A rollback is "
-            "best effort while only the canary exists, and then requires an etcd snapshot."
+            f"After this step, the group can launch a {new} API server at any time. "
+            + ROLLBACK_CAVEAT
         )
         action = PointOfNoReturn(approval=FINALIZE_APPROVAL, consequence=consequence)
         add_point_of_no_return(draft, base, action)

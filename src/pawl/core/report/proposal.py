@@ -10,7 +10,7 @@ from pawl.core.model import similar_findings
 from pawl.core.model.actions import PointOfNoReturn
 from pawl.core.model.durations import format_duration
 from pawl.core.model.findings import Finding
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import KEEP, Plan
 from pawl.core.model.plural import counted
 from pawl.core.model.rehearsal import Rehearsal, Verdict
 from pawl.core.model.text import code, markdown
@@ -34,7 +34,7 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
         commit: The commit from which the files were read, or "" if they are not in a commit.
         desired_versions: The desired version of each component.
         plan: The upgrade plan, or None if pawl rejects the upgrade.
-        reverted_run: The unfinished run that the merge ends, if any. `plan` is then its rollback.
+        reverted_run: The run that the merge reverts, if any. `plan` is then its rollback.
         irreversible: The changes of that run that cannot be rolled back.
         refused: The reasons why pawl rejects the upgrade.
         blockers: The findings behind those reasons.
@@ -81,9 +81,9 @@ def _lines(p: Proposal) -> Iterator[str]:
         yield ""
         yield "See docs/how-to/terraform.md for the policy and how to acknowledge a change."
         yield ""
-    if p.reverted_run:
+    if p.reverted_run and not p.refused:
         verb = "rolls back" if p.plan else "aborts"
-        yield f"Merging **{verb}** the unfinished run {code(p.reverted_run)}."
+        yield f"Merging **{verb}** run {code(p.reverted_run)}."
         yield ""
         yield from (f"**Warning:** {markdown(reason)}\n" for reason in p.irreversible)
     if p.refused:
@@ -97,6 +97,9 @@ def _lines(p: Proposal) -> Iterator[str]:
                 "to this pull request."
             )
             yield ""
+        if any("pawl check waive" in reason for reason in p.refused):
+            yield "If you waive a finding, add the changed waivers file to this pull request."
+            yield ""
     elif p.nothing:
         yield "The cluster already runs these versions, so merging does not start an upgrade."
         yield ""
@@ -105,6 +108,11 @@ def _lines(p: Proposal) -> Iterator[str]:
         yield from _plan_lines(without_failed_rollbacks(p.plan, p.rehearsal.failed_rollbacks))
     elif p.plan is not None:
         yield from _plan_lines(p.plan)
+        etcd = p.desired_versions.get("etcd", KEEP)
+        planned = p.plan.target.etcd or p.plan.source.releases.get("etcd")
+        if p.reverted_run and not p.irreversible and etcd not in (KEEP, planned):
+            yield f"After the rollback, a second plan changes etcd to {markdown(etcd)}."
+            yield ""
     if p.applied:
         yield (
             "Terraform makes these changes. pawl publishes new versions one group at a time, "
@@ -144,6 +152,11 @@ def _plan_lines(plan: Plan) -> Iterator[str]:
     impacts = dict.fromkeys(s.disruption for s in plan.steps if s.disruption not in ("", "none"))
     yield f"User impact: {markdown('; '.join(impacts)) if impacts else 'none expected'}."
     yield ""
+    if plan.origin and plan.origin.from_minor:
+        found = sum(f.code.startswith(("PAWL-B", "PAWL-R")) for f in plan.findings)
+        yield f"Rollback readiness: {counted(found, 'finding')}."
+        yield ""
+        yield from (f"{markdown(str(check))}\n" for check in plan.skipped_checks)
     if plan.findings:
         yield "```"
         yield from (line.replace("```", "'''") for line in render.findings(plan.findings))

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from pawl.core.model.actions import (
     AnyAction,
     FinalizeApiServer,
+    PublishTemplate,
     UpgradeAddOns,
     UpgradeApiServer,
     UpgradeController,
@@ -56,6 +57,12 @@ def other_upgrades(
         return str(version) if version and version.minor_line > release.minor_line else ""
 
     source = str(release)
+    for group in (g for g in state.groups if g.role != "etcd"):
+        running = (machines.running_version(state, group.role, m.name) for m in group.active)
+        # An empty group can scale up from a newer template.
+        versions = [v for v in running if v] or [plan.target.kubernetes]
+        if target := newer(max(map(Version.parse, versions))):
+            yield PublishTemplate(group=group.name, role=group.role, source=source, target=target)
     for node in (n for n in state.nodes if not machines.is_in_group(state, n)):
         if target := newer(version_of("kubelet", node, state)):
             yield UpgradeNode(node=node.name, source=source, target=target)

@@ -51,6 +51,7 @@ from pawl.core.planning import etcd as plan_etcd
 from pawl.core.planning import groups
 from pawl.core.planning import nodes as plan_nodes
 from pawl.core.planning.api_server_stops import API_SERVER
+from pawl.core.planning.backups import back_up
 from pawl.core.planning.control_plane_rollback import revert_finalization, roll_back_control_plane
 from pawl.core.planning.downtime import announce_downtime
 from pawl.core.planning.draft import Draft
@@ -248,6 +249,8 @@ def _plan(
         _uncordon_unchanged_nodes(draft, plan, view, {a.node for a in actions})
     _add_ons(draft, actions, "after")
     _kube_proxies(draft, actions)
+    if release and state.groups:  # New workers join with the old kubeadm.
+        plan_config_revert(draft, release)
     _nodes(draft, actions)
     roll_back_containerd(draft)
     _control_plane(draft, actions, release, best_effort=bool(warnings))
@@ -427,6 +430,8 @@ def _publish_previous(
     oldest = {a.group: a for a in actions if isinstance(a, GroupAction) and a.role == role}
     found = []
     for name, action in oldest.items():
+        if all(g.name != name for g in draft.config.groups):
+            continue  # The group was deleted after the upgrade.
         if (group := draft.state.group(name)) is None:
             draft.refuse(f"Cannot read the group {name}. Check `pawl status`.", "P002")
             continue
@@ -445,8 +450,12 @@ def _control_plane(
                 to[API_SERVER, action.host] = Version.parse(action.source)
             case UpgradeController():
                 to[action.component, action.host] = Version.parse(action.source)
+    if release:
+        why = "Takes a snapshot before the old version changes any object."
+        back_up(draft, f"control-plane/{release}/backup", why)
     if published := _publish_previous(draft, actions, "control-plane"):
-        groups.plan_control_plane_groups(draft, min(version for _, version in published))
+        version = min(version for _, version in published)
+        groups.plan_control_plane_groups(draft, version, soaks=release is not None)
     elif release:
         revert_finalization(draft, to, release)
     elif to:

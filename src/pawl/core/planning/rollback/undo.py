@@ -237,22 +237,6 @@ def minor_rollback(minor: Minor, state: ClusterState) -> StepRollback | None:
     )
 
 
-def _blocked_if_serving(host: str, minor: Minor, state: ClusterState) -> StepRollback | None:
-    """Return a result that marks rollback as impossible if the API server on the host already
-    serves the minor version `minor` or a later one. Otherwise, return None."""
-    server = state.api_server(host)
-    if server is not None and server.version is None:  # Stopped: use its last known version.
-        last = version_of("kube-apiserver", server, state)
-        server = replace(server, version=str(last) if last else None)
-    served = effective_api_server_minor(server, state) if server else None
-    if served is None or served < minor:
-        return None
-    return _unavailable(
-        f"API servers serve {served} without emulation and may have stored data that older "
-        "binaries cannot read."
-    )
-
-
 def _api_server(action: UpgradeApiServer, state: ClusterState) -> StepRollback:
     source, target = Version.parse(action.source), Version.parse(action.target)
     if source.minor_line > target.minor_line:
@@ -335,11 +319,12 @@ def _group(action: GroupAction, state: ClusterState) -> StepRollback | None:
     )
     if action.role == "etcd" and (rollback := _etcd(action, state)).path.name != "old-binary":
         return rollback
-    servers = state.api_servers if action.role == "control-plane" else ()
-    newer = [r for a in servers if (r := _blocked_if_serving(a.host, source.minor_line + 1, state))]
-    if len(newer) > 1 or (newer and len(servers) == 1):
-        return newer[0]
-    if newer:
+    if action.role == "control-plane" and (finalized := minor_rollback(source.minor_line, state)):
+        if finalized.closed:
+            return finalized
+        old = [a for a in state.api_servers if minor_of(a.version or "") == source.minor_line]
+        if not old or sum(bool(a.version) for a in state.api_servers) - len(old) > 1:
+            return _available(PREVIOUS_MINOR, f"{how} {finalized.path.description}")
         caveat = "This is best effort, because Kubernetes does not support downgrades."
         return _available(BEST_EFFORT, f"{how} {caveat}")
     return _available("old-nodes", how)

@@ -7,6 +7,7 @@ from functools import partial
 from pawl.core.engine import gate
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import PublishTemplate
+from pawl.core.model.actions.action import is_unread
 from pawl.core.model.actions.groups import REVISION, GroupAction
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.errors import StepFailed
@@ -111,14 +112,21 @@ async def _other_machines(
 
 
 async def _can_publish(ctx: Context, action: PublishTemplate, control: GroupControl) -> Verdict:
-    """Check that the group is this cluster's, and that new workers satisfy the skew policy."""
+    """Check that the group is this cluster's, and that new machines satisfy the skew policy."""
     await control.describe()
-    span = skew.api_range(await ctx.observe())
+    state, minor = await ctx.observe(), Minor.parse(action.target)
+    span = skew.api_range(state)
+    if action.role == "control-plane" and span and span[0] > minor:
+        if is_unread(state, "nodes"):
+            return Unknown("the versions of the kubelets could not be read.")
+        workers = (n for n in state.nodes if n.ready and not state.api_server(n.host))
+        if newer := [n.name for n in workers if n.kubelet and Minor.parse(n.kubelet) > minor]:
+            return Violated(f"the kubelet of {abbreviate(newer)} is newer than {minor}.")
     if action.role != "worker":
         return HOLDS
     if span is None:
         return Unknown("the versions of the API servers could not be read.")
-    if span[0] < Minor.parse(action.target):
+    if span[0] < minor:
         return Violated(f"not every API server is new enough for kubelet {action.target}.")
     return HOLDS
 
