@@ -141,6 +141,18 @@ def test_rollback_scenario_repairs_an_application_after_finalization(tmp_path: P
     assert [pod["ready_at"] <= saved["now"] for pod in orders] == [True, True]
 
 
+@pytest.mark.full
+def test_completed_upgrade_is_rolled_back_without_its_journal(sandbox: Path) -> None:
+    pawl(sandbox, "upgrade", "--to", NEW, "--yes")
+    for file in (sandbox / ".pawl/demo").glob("journal.db*"):
+        file.unlink()
+    digest = pawl(sandbox, "rollback").partition("pawl approve ")[2].split()[0]
+    pawl(sandbox, "approve", digest)
+    assert "verifying plan" in pawl(sandbox, "run", digest)
+    assert versions(sandbox) == ({OLD}, {OLD})
+    assert f"rollback to Kubernetes {OLD}" in pawl(sandbox, "report", code=3)
+
+
 def test_maintenance_is_not_mistaken_for_the_upgrade_before_it(sandbox: Path) -> None:
     assert "PAWL-P001" in pawl(sandbox, "maintain", "--renew-certificates", code=2)
     upgrade = pawl(sandbox, "upgrade", "--to", NEW, "--yes").partition("pawl report ")[2].split()[0]

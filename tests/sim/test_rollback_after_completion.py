@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.config import KubesprayConfig
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import EMULATION_FLOOR, KUBEADM_COREDNS
 from pawl.core.planning.rollback.paths import previous_version_path
@@ -184,3 +185,11 @@ async def test_rollback_drains_the_pods_of_the_application_that_the_upgrade_brok
     assert cluster.world.pods.serving(orders) == 0
     result = await run_plan(cluster, await rollback_plan(cluster), run="back")
     assert (result.outcome, cluster.world.pods.serving(orders)) == ("done", 2), result.why
+
+
+@virtual
+async def test_kubespray_inventory_lines_keep_the_format_of_the_upgrade() -> None:
+    cluster = small_cluster(kubeadm=True, kubernetes="1.31.0")
+    cluster.config = replace(cluster.config, kubespray=KubesprayConfig())
+    await upgrade(cluster, "1.32.0")
+    assert "kube_version: 1.31.0" in ((await rollback_plan(cluster)).kubespray_inventory or ())

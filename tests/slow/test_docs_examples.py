@@ -37,7 +37,7 @@ SECTIONS = {
     "docs/how-to/status.md": (),
     "docs/how-to/run.md": (),
     "docs/how-to/rollback.md#Roll back": PAUSED,
-    "docs/how-to/rollback.md#Roll back after the point of no return": UPGRADED,
+    "docs/how-to/rollback.md#Restore a snapshot as a last resort": UPGRADED,
 }
 """The pages or sections to run, each with the commands that prepare its cluster."""
 

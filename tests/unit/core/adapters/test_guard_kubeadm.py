@@ -13,8 +13,9 @@ from pathlib import Path
 import pytest
 import yaml
 
+from pawl.core.adapters.kube.kubeadm_config import for_rollback
 from pawl.core.adapters.kubeadm import commands
-from pawl.core.model.facts.kubeadm_flags import without_removed_flags
+from pawl.core.model.facts.kubeadm_flags import cri_socket, with_cri_socket, without_removed_flags
 from pawl.core.ports.hosts import KubeadmPart
 
 GUARD = Path(str(resources.files("pawl.core.adapters.hosts").joinpath("guard.sh")))
@@ -118,3 +119,30 @@ def test_flags_that_later_kubelets_reject_are_removed(
 ) -> None:
     line = 'KUBELET_KUBEADM_ARGS="{}"\n'.format
     assert without_removed_flags(line(before), version) == line(after)
+
+
+def test_rollback_converts_the_configuration_only_for_a_kubeadm_without_v1beta4() -> None:
+    arguments = [{"name": "v", "value": "2"}, {"name": "proxy", "value": "true"}]
+    stored = {
+        "apiVersion": "kubeadm.k8s.io/v1beta4",
+        "kubernetesVersion": "v1.32.0",
+        "encryptionAlgorithm": "RSA-2048",
+        "apiServer": {"certSANs": ["api"], "extraArgs": arguments, "extraEnvs": []},
+        "etcd": {"local": {"extraArgs": arguments}},
+    }
+    text, converted = yaml.safe_dump(stored), {"v": "2", "proxy": "true"}
+    assert yaml.safe_load(for_rollback(text, "1.31.4")) == stored | {"kubernetesVersion": "v1.31.4"}
+    assert yaml.safe_load(for_rollback(text, "1.30.3")) == {
+        "apiVersion": "kubeadm.k8s.io/v1beta3",
+        "kubernetesVersion": "v1.30.3",
+        "apiServer": {"certSANs": ["api"], "extraArgs": converted},
+        "etcd": {"local": {"extraArgs": converted}},
+    }
+
+
+def test_rollback_restores_the_cri_socket_flag_once() -> None:
+    socket = cri_socket('containerRuntimeEndpoint: "unix:///run/crio.sock"\n')
+    restored = 'KUBELET_KUBEADM_ARGS="--container-runtime-endpoint=unix:///run/crio.sock --v=2"\n'
+    assert with_cri_socket('KUBELET_KUBEADM_ARGS="--v=2"\n', socket) == restored
+    assert with_cri_socket(restored, socket) == restored
+    assert cri_socket("containerRuntimeEndpoint: /run/x --anonymous-auth\n") == ""
