@@ -682,3 +682,11 @@ def test_stock_cluster_needs_no_acknowledgment(minor: int) -> None:
 
 def test_note_about_removed_apis_blocks_without_a_scan() -> None:
     assert blocking_notes(24, scan="skipped") == [108797]
+
+
+def test_evidence_contains_containerd_deprecations_and_kube_proxy_daemonsets() -> None:
+    worker = HostUse(host="worker-1", runtime_deprecations=("runtime-v1",))
+    api = ApiFacts(proxies=(use("DaemonSet", "kube-proxy", "--proxy-mode=ipvs"),))
+    session = ScriptedSession(cluster(), changes={"worker-1": worker}, api=api)
+    assert worker in found(session, Target(containerd="2.2.1")).evidence.uses
+    assert found(session).evidence.proxies == api.proxies

@@ -32,12 +32,13 @@ from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import PawlError, StepFailed, Unreachable
 from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts.cluster import ClusterState, Unread
-from pawl.core.model.facts.host_config import FlagRejection
+from pawl.core.model.facts.host_config import FlagRejection, HostUse
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import SkippedCheck, Target
 from pawl.core.model.release_notes import URGENT, Acknowledgement, ReleaseNote
 from pawl.core.model.settings.layout import CLOUD_CONTROLLER, WORKER
 from pawl.core.model.version import Minor, Version
+from pawl.core.model.version_table import IPVS_DEPRECATED_SINCE
 from pawl.core.preflight import skew
 from pawl.core.preflight.add_ons import schedules
 from pawl.core.preflight.checks.in_use import CONTROL_PLANE
@@ -107,8 +108,14 @@ class PreflightCollector:
         """
         if not target.kubernetes:
             moves = await self._forecast_drains(state, target)
+            needs_hosts = target.containerd and "hosts" not in self.skipped_checks
+            uses = tuple(  # The configuration of the other components is irrelevant to this plan.
+                HostUse(host=r.use.host, runtime_deprecations=r.use.runtime_deprecations)
+                for r in (await self.session.read_host_usage() if needs_hosts else ())
+            )
             return PreflightResult(
-                PlanEvidence(moves=moves), await self._validate_flags_on_hosts(state, target, ())
+                PlanEvidence(moves=moves, uses=uses),
+                await self._validate_flags_on_hosts(state, target, ()),
             )
         if self._cached is None:
             readings = (
@@ -138,7 +145,8 @@ class PreflightCollector:
             Version.parse(target.kubernetes),
         )
         items, missing, newer = self._add_cached_notes(built_in, state, target)
-        api = await self.session.api_facts() if items else ApiFacts()
+        needs_api = items or Minor.parse(target.kubernetes) >= IPVS_DEPRECATED_SINCE
+        api = await self.session.api_facts() if needs_api else ApiFacts()
         in_use = uses if "hosts" not in self.skipped_checks else None
         planned = with_planned_runtimes(state, target)
         include_notes = "changelog" not in self.skipped_checks
@@ -152,6 +160,7 @@ class PreflightCollector:
         addons, addons_unread = await self._inventory(state, target, matrix)
         return PlanEvidence(
             uses=uses,
+            proxies=api.proxies or (),
             notes=notes if include_notes else (),
             notes_unread=tuple(
                 f"The release notes for Kubernetes {minor} are not available."

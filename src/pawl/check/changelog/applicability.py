@@ -153,10 +153,11 @@ def _runtime_evidence(text: str, facts: Facts) -> list[str]:
         start = f"containerd://1.{minor}" if minor else "containerd://1."
         out += [f"{n.name} runs {n.runtime}" for n in state.nodes if n.runtime.startswith(start)]
     if re.search(r"\bipvs\b", text, re.I):
+        modes = {u.host: m.flag for u in facts.all_configurations if (m := u.proxy_mode())}
+        flags = {h.name: h.component("kube-proxy").flags for h in state.hosts}
+        flags |= {host: (flag,) for host, flag in modes.items()}
         out += [
-            f"kube-proxy on {h.name} runs in ipvs mode"
-            for h in state.hosts
-            if "--proxy-mode=ipvs" in h.component("kube-proxy").flags
+            f"kube-proxy on {h} runs in ipvs mode" for h in flags if "--proxy-mode=ipvs" in flags[h]
         ]
     return out
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from pawl.check.lint.config_formats import KUBEADM, MIGRATE
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.object_info import DEFINITION, ObjectInfo
 from pawl.check.lint.volumes import TEMPLATES
@@ -108,7 +109,8 @@ class Components:
             "configuration-removed",
             Severity.BLOCKER,
             f"{name} is not supported in {row.removed} and later: {consequence}"
-            + (f"; use {best}" if best else ""),
+            + (f"; use {best}" if best else "")
+            + (f", and {MIGRATE}" if best and row.group == KUBEADM else ""),
             minor=row.removed,
             line=line,
             replacement=best.partition(" ")[0],

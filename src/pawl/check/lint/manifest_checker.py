@@ -14,6 +14,7 @@ from pawl.check.lint import embedded
 from pawl.check.lint.addons import Addons
 from pawl.check.lint.annotations import Annotations
 from pawl.check.lint.components import Components
+from pawl.check.lint.config_formats import ConfigFormats
 from pawl.check.lint.fields import Fields
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.grants import Grants
@@ -53,6 +54,7 @@ class ManifestChecker:
         self._rules: tuple[Rule, ...] = (
             self.versions,
             components,
+            ConfigFormats(release_data, target),
             Fields(release_data, target),
             Volumes(release_data, target),
             References(self.versions, target),

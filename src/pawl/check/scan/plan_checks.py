@@ -35,6 +35,7 @@ CHECKS: tuple[Check, ...] = (
     requirements.runtimes,
     requirements.cgroups,
     requirements.kernels,
+    requirements.unsupported_kernels,
     requirements.providers,
 )
 _CODE_PREFIXES = ("PAWL-U", "PAWL-W", "PAWL-H003", "PAWL-H013")

@@ -42,6 +42,13 @@ server instead of two (https://kubernetes.io/releases/version-skew-policy/)."""
 CRI_V1_REQUIRED_SINCE = Minor(1, 26)
 """The first minor version whose kubelet requires CRI v1, which containerd provides from 1.6
 (CHANGELOG-1.26.md)."""
+MIN_KERNELS = {Minor(1, 32): "4.19", Minor(1, 34): "5.4"}
+"""The oldest Linux kernel that kubeadm supports, by the first minor version with that limit
+(validators/types_unix.go in k8s.io/system-validators 1.9 and 1.10)."""
+IPVS_DEPRECATED_SINCE = Minor(1, 35)
+"""The minor version that deprecates kube-proxy's IPVS mode (KEP-5495)."""
+PROXY_MODE_EXPECTED_SINCE = Minor(1, 37)
+"""The first minor version whose kube-proxy warns about an unset mode (KEP-5343)."""
 CGROUP_V1_REJECTED_SINCE = Minor(1, 35)
 """The first minor version whose kubelet rejects cgroup v1 unless `failCgroupV1` is false
 (kubernetes/kubernetes#134298)."""

@@ -25,6 +25,7 @@ class PlanEvidence(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         uses: The flags and configuration in use on each host.
+        proxies: The same for each kube-proxy DaemonSet.
         notes: The evaluated release notes.
         notes_unread: Messages about minor releases whose notes are unavailable.
         notes_newer: Messages about patch releases that are newer than the available notes.
@@ -36,6 +37,7 @@ class PlanEvidence(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     uses: tuple[HostUse, ...] = ()
+    proxies: tuple[HostUse, ...] = ()
     notes: tuple[EvaluatedNote, ...] = ()
     notes_unread: tuple[str, ...] = ()
     notes_newer: tuple[str, ...] = ()

@@ -872,3 +872,33 @@ def test_every_rule_is_documented() -> None:
     page = (ROOT / "docs/reference/findings.md").read_text()
     for rule in RULES:
         assert f"`{rule}`" in page
+
+
+@pytest.mark.parametrize(
+    ("api", "kind", "body", "target", "codes"),
+    [
+        ("kubelet.config.k8s.io/v1", "KubeletConfiguration", "", "1.34", ["api-unknown"]),
+        ("audit.k8s.io/v1", "AuditPolicy", "", "1.34", ["api-unknown"]),
+        ("kubelet.config.k8s.io/v1", "CredentialProviderConfig", "", "1.34", []),
+        ("kubeadm.k8s.io/v1beta4", "InitConfiguration", "", "1.30", ["api-too-new"]),
+        *(
+            (f"kubeadm.k8s.io/{version}", "ClusterConfiguration", body, "1.34", codes)
+            for version, body, codes in [
+                ("v1beta4", "etcd: {local: {extraArgs: {a: b}}}", ["field-removed"]),
+                ("v1beta4", "apiServer: {timeoutForControlPlane: 4m}", ["field-removed"]),
+                ("v1beta3", "scheduler: {extraArgs: [{name: v, value: '2'}]}", ["field-removed"]),
+                ("v1beta4", "scheduler: {extraArgs: [{name: v, value: '2'}]}", []),
+                ("v1beta3", "apiServer: {extraArgs: {v: '2'}, timeoutForControlPlane: 4m}", []),
+            ]
+        ),
+    ],
+)
+def test_configuration_file_must_have_the_format_of_an_existing_version(
+    api: str, kind: str, body: str, target: str, codes: list[str]
+) -> None:
+    assert [f[0] for f in found(f"apiVersion: {api}\nkind: {kind}\n{body}\n", target)] == codes
+
+
+def test_removed_kubeadm_version_recommends_the_migration_command() -> None:
+    text = "apiVersion: kubeadm.k8s.io/v1beta3\nkind: ClusterConfiguration\n"
+    assert "`kubeadm config migrate`" in linted(text, "1.37").findings[0].message

@@ -9,6 +9,7 @@ from pawl.cli.goal import parse_goal
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.artifacts import ArtifactsConfig
@@ -111,3 +112,24 @@ def test_option_needs_an_exact_supported_release(value: str) -> None:
     assert parse_goal(to="1.37", containerd="v2.1.9").containerd == "2.1.9"
     with pytest.raises(ConfigError, match="--containerd"):
         parse_goal(to="1.37", containerd=value)
+
+
+@pytest.mark.parametrize(
+    ("used", "version", "message"),
+    [
+        (("pull-schema-1-image",), "2.2.1", "pull-schema-1-image (unavailable in 2.2)."),
+        (("go-plugin-library", "newer-id"), "2.0.5", ": go-plugin-library, newer-id."),
+        (None, "2.2.1", "`ctr deprecations list` failed."),
+        (("pull-schema-1-image",), "1.7.28", ""),
+        ((), "2.2.1", ""),
+    ],
+)
+def test_deprecation_warnings_are_reported_before_a_new_minor_version(
+    used: tuple[str, ...] | None, version: str, message: str
+) -> None:
+    state, target = running("1.7.27"), Target(containerd=version)
+    evidence = PlanEvidence(uses=(HostUse(host="worker-1", runtime_deprecations=used),))
+    found = checks.run(
+        checks.Facts(state=state, target=target, config=config(state), evidence=evidence)
+    )
+    assert [f.message.endswith(message) for f in found] == [True] * bool(message)

@@ -147,6 +147,12 @@ CASES: list[tuple[str, Severity, HostUse | None, Callable[[], ClusterState], Tar
     ("U009", W, config_of_kubelet(("failCgroupV1", "false")), hosts(cgroup_version=1), TARGET,
      ""),
     ("U010", W, proxy(mode="nftables"), hosts(kernel="5.10.0-30-amd64"), TARGET, "1.31"),
+    ("U014", W, None, nodes(kernel="4.18.0-553.el8_10.x86_64"), Target(kubernetes="1.32.0"),
+     "1.32"),
+    ("U014", W, None, nodes(kernel="4.19.0-27-amd64"), TARGET, "1.34"),
+    ("U015", W, proxy(mode="ipvs"), cluster, TARGET, "1.35"),
+    ("U015", W, flag("--proxy-mode=ipvs", "kube-proxy", "worker-1"), cluster, TARGET, "1.35"),
+    ("U015", W, proxy(), cluster, TARGET, "1.37"),
     ("U011", B, kubelet("--cloud-provider=gce"), cluster, TARGET, "1.31"),
     ("U012", B, HostUse(host="cp-1", unread=(Unread(source="/etc/x", why="permission denied"),)),
      cluster, TARGET, ""),
@@ -186,7 +192,9 @@ CLEAN = [
     document("audit.k8s.io/v1", "Policy", component="kube-apiserver", role="audit policy"),
     kubelet("--cloud-provider=external"),
     proxy(mode="iptables"),
-    proxy(udpIdleTimeout="0s"),  # written by kubeadm until 1.25, ignored by kube-proxy
+    flag("--config=/etc/unread.yaml", "kube-proxy"),
+    replace(proxy(mode="iptables"), flags=flag("--proxy-mode=ipvs", "kube-proxy").flags),
+    proxy(mode="iptables", udpIdleTimeout="0s"),  # written by kubeadm until 1.25, and ignored
 ]
 
 
@@ -325,3 +333,14 @@ def test_scan_locates_a_file_whose_name_ends_like_a_line_number() -> None:
     state, use = cluster(), HostUse(host="worker-1", flags=(gate,))
     (result,) = plan_checks.findings(state, [use], "1.37", config(state), default_release_data())
     assert (result.path, result.line, result.name) == ("hosts/worker-1/a:7", 0, "worker-1")
+
+
+@pytest.mark.parametrize(("mode", "code"), [("ipvs", "PAWL-U015"), ("nftables", "PAWL-U010")])
+def test_mode_of_a_kube_proxy_daemonset_is_checked(mode: str, code: str) -> None:
+    daemon = replace(proxy(mode=mode), host="DaemonSet kube-system/kube-proxy")
+    assert {f.code for f in found(None, hosts(kernel="5.10.0"), proxies=(daemon,))} == {code}
+
+
+@pytest.mark.parametrize("kernel", ["5.4.0-216-generic", "5.14.0-503.el9", "10.0.20348.2031", ""])
+def test_supported_kernel_produces_no_finding(kernel: str) -> None:
+    assert found(None, nodes(kernel=kernel)) == ()

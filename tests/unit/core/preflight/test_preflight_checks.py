@@ -709,7 +709,7 @@ def test_every_code_has_a_test_case() -> None:
         "PAWL-C029",  # only in rollback plans: tests/sim/test_canary.py
         "PAWL-N017",  # tests/security/test_api_workers.py
         "PAWL-N016",  # tests/sim/test_changing_workers.py
-        *("PAWL-H040", "PAWL-H041", "PAWL-H042"),  # test_containerd_checks.py
+        *("PAWL-H040", "PAWL-H041", "PAWL-H042", "PAWL-H045"),  # test_containerd_checks.py
         "PAWL-E033",
         "PAWL-E034",
     }  # see tests/sim/test_default_etcd.py

@@ -38,6 +38,7 @@ from pawl.core.model.facts.host_config import (
 )
 from pawl.core.model.settings.layout import COMPONENTS, LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.text import single_line
 from pawl.core.ports.inuse import HostConfigSnapshot
 
 MAX_CONCURRENT_HOSTS = 16
@@ -100,6 +101,9 @@ def inspect(host: HostConfig, layout: LayoutConfig, files: HostSnapshot) -> Host
         variables=tuple(found.variables),
         api_references=tuple(found.references),
         runtime=runtime,
+        runtime_deprecations=None
+        if "deprecations" in single
+        else tuple(single_line(row[-1]) for row in system if row[0] == "deprecation"),
         pause_tag=single.get("pause", ""),
         selinux=msgspec.convert(single.get("selinux", ""), SELinux),
         last_subordinate_id=last_id,

@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Literal
 
+from msgspec.structs import replace
+
 from pawl.core.model.facts import flags as flag_facts
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.facts.fact import Fact
@@ -108,6 +110,8 @@ class HostUse(Fact, frozen=True, kw_only=True):
     variables: tuple[Variable, ...] = ()
     api_references: tuple[ApiReference, ...] = ()
     runtime: str = ""
+    runtime_deprecations: tuple[str, ...] | None = ()
+    """The IDs from `ctr deprecations list`, without their prefix, or None if the command failed."""
     pause_tag: str = ""
     """The tag of the pause image, if the container runtime's configuration sets one."""
     selinux: SELinux = ""
@@ -127,6 +131,19 @@ class HostUse(Fact, frozen=True, kw_only=True):
         """Return the component's own configuration files: the main file first, then its drop-in
         files."""
         return tuple(d for d in self.documents if d.component == component and d.role == "config")
+
+    def proxy_mode(self) -> FlagUse | None:
+        """Return kube-proxy's mode as a flag, whose value is "" if the mode is unset. Return None
+        if the mode is unknown. kube-proxy ignores --proxy-mode if it has a configuration file."""
+        name = "kube-proxy"
+        for document in self.config(name):
+            mode = document.setting("mode") or Setting(key="mode", value="", line=document.line)
+            flag = f"--proxy-mode={mode.value}"
+            return FlagUse(component=name, flag=flag, path=document.path, line=mode.line)
+        flags = {flag.name: flag for flag in self.of(name)}
+        if not flags or "config" in flags or name in self.partly_read:
+            return None
+        return flags.get("proxy-mode") or replace(self.of(name)[0], flag="--proxy-mode=")
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,9 +6,21 @@ from collections.abc import Iterator
 
 from pawl.core.model.findings import Finding, finding
 from pawl.core.model.settings.layout import CONTAINERD
-from pawl.core.model.version import Version
+from pawl.core.model.version import Minor, Version
 from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.preflight.container_runtime import is_selected, planned_version, skip_reason
+
+_REMOVED_FEATURES = {
+    "pull-schema-1-image": Minor(2, 0),
+    "aufs-snapshotter": Minor(2, 0),
+    "cri-api-v1alpha2": Minor(2, 0),
+    "restart-logpath": Minor(2, 0),
+    "runtime-runc-v1": Minor(2, 0),
+    "runtime-v1": Minor(2, 0),
+    "go-plugin-library": Minor(2, 1),
+}
+"""The containerd version that removes or disables a feature, by the ID of its deprecation warning
+(pkg/deprecation). The warnings' own dates are unreliable, because removals get postponed."""
 
 
 @check(
@@ -49,3 +61,28 @@ def containerd_upgrade(facts: Facts) -> Iterator[Finding]:
             message = f"is downgraded from {installed.version} to {target.containerd}."
             remedy = "To keep it, pass a newer version or select other nodes with --pool."
             yield finding("H042", subject, message, remedy, warn=True)
+
+
+@check(H045="containerd uses a deprecated feature")
+def containerd_deprecations(facts: Facts) -> Iterator[Finding]:
+    """Report containerd's own deprecation warnings before it moves to a newer minor version."""
+    for use in facts.evidence.uses if facts.evidence else ():
+        node = facts.state.node_on(use.host)
+        if not (node and node.containerd and planned_version(node, facts.state, facts.target)):
+            continue
+        old, new = Minor.parse(node.containerd), Minor.parse(facts.target.containerd)
+        subject, used = f"containerd on {node.name}", use.runtime_deprecations
+        if used is None and any(old < minor <= new for minor in _REMOVED_FEATURES.values()):
+            message = f"may use features that {new} has removed: `ctr deprecations list` failed."
+            remedy = "Old releases lack that command. Run the latest 1.6 or 1.7 release first."
+            yield finding("H045", subject, message, remedy, warn=True)
+        elif used and old < new:
+            features = (
+                f"{name} (unavailable in {new})"
+                if name in _REMOVED_FEATURES and _REMOVED_FEATURES[name] <= new
+                else name
+                for name in sorted(used)
+            )
+            message = f"has used deprecated features since it started: {', '.join(features)}."
+            remedy = "Run `ctr deprecations list` on the host, and replace them before the upgrade."
+            yield finding("H045", subject, message, remedy, warn=True)

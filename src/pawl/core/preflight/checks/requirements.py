@@ -15,11 +15,15 @@ from pawl.core.model.facts.cluster import Node
 from pawl.core.model.facts.flags import parse_bool
 from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.findings import Finding, Location, Subject, finding
+from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import (
     CGROUP_V1_REJECTED_SINCE,
     CRI_V1_REQUIRED_SINCE,
     DOCKERSHIM_REMOVED,
+    IPVS_DEPRECATED_SINCE,
+    MIN_KERNELS,
+    PROXY_MODE_EXPECTED_SINCE,
 )
 from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.preflight.checks.in_use import target_minor, upgraded_components
@@ -189,8 +193,10 @@ def kernels(facts: Facts) -> Iterator[Finding]:
     target = target_minor(facts)
     if not target:
         return
-    for use, component in upgraded_components(facts):
-        host = facts.state.host(use.host)
+    uses = [(use.host, use, component) for use, component in upgraded_components(facts)]
+    uses += [(n.host, use, "kube-proxy") for use in _proxy_daemons(facts) for n in _nodes(facts)]
+    for name, use, component in uses:
+        host = facts.state.host(name)
         kernel = _numbers(host.kernel)[:2] if host else ()
         if not kernel:
             continue
@@ -200,7 +206,7 @@ def kernels(facts: Facts) -> Iterator[Finding]:
             if where := _enabled_at(use, component, row.requirement):
                 yield finding(
                     "U010",
-                    Subject("kernel", host.kernel if host else "", host=use.host),
+                    Subject("kernel", host.kernel if host else "", host=name),
                     f"is older than {row.value}, which {component} requires for an enabled feature "
                     f"({row.requirement}).",
                     "Upgrade the kernel, or disable the feature.",
@@ -214,18 +220,64 @@ def _enabled_at(use: HostUse, component: str, requirement: str) -> Location | No
     """Return the location of the setting that enables a Kubernetes feature with a minimum kernel
     version, or None if the feature is disabled."""
     if requirement == "nftables kube proxy" and component == "kube-proxy":
-        for flag in use.of(component):
-            if flag.name == "proxy-mode" and flag.value == "nftables":
-                return Location(use.host, flag.path, flag.line)
-        for document in use.config(component):
-            mode = document.setting("mode")
-            if mode and mode.value == "nftables":
-                return Location(use.host, document.path, mode.line)
+        mode = use.proxy_mode()
+        if mode and mode.value == "nftables":
+            return Location(use.host, mode.path, mode.line)
     if requirement == "Memory QoS min" and component == "kubelet":
         return next(
             (g.where for g in gates(use, component) if g.name == "MemoryQoS" and g.on), None
         )
     return None
+
+
+@check(U014="the kernel is older than the target supports")
+def unsupported_kernels(facts: Facts) -> Iterator[Finding]:
+    """Report each kernel release once."""
+    target = target_minor(facts)
+    limits = [minor for minor in MIN_KERNELS if target and minor <= Minor.parse(target)]
+    nodes: dict[str, list[str]] = {}
+    for node in _nodes(facts) if limits else ():
+        if () < _numbers(node.kernel) < _numbers(MIN_KERNELS[limits[-1]]):
+            nodes.setdefault(node.kernel, []).append(node.name)
+    for kernel, names in sorted(nodes.items()):
+        yield finding(
+            "U014",
+            Subject("kernel", kernel),
+            f"on {abbreviate(names)} is older than {MIN_KERNELS[limits[-1]]}, the oldest kernel "
+            f"that kubeadm {target} supports.",
+            "Upgrade the kernel, or confirm that its vendor supports this Kubernetes version.",
+            minor=str(limits[-1]),
+            where=Location(names[0]),
+            warn=True,
+        )
+
+
+def _proxy_daemons(facts: Facts) -> tuple[HostUse, ...]:
+    return facts.evidence.proxies if facts.evidence and facts.touches_nodes else ()
+
+
+@check(U015="kube-proxy's mode is deprecated or unset")
+def proxy_modes(facts: Facts) -> Iterator[Finding]:
+    problems = {
+        "ipvs": (IPVS_DEPRECATED_SINCE, "uses the deprecated IPVS mode, which 1.40 is to disable."),
+        "": (PROXY_MODE_EXPECTED_SINCE, "sets no mode, and 1.40 is to make nftables the default."),
+    }
+    target = target_minor(facts)
+    on_hosts = (use for use, component in upgraded_components(facts) if component == "kube-proxy")
+    for use in (*on_hosts, *_proxy_daemons(facts)) if target else ():
+        if (mode := use.proxy_mode()) is None or mode.value not in problems:
+            continue
+        since, message = problems[mode.value]
+        if Minor.parse(target) >= since:
+            yield finding(
+                "U015",
+                Subject("kube-proxy", host=use.host),
+                message,
+                "Before 1.40, set the mode to iptables, or to nftables on Linux 5.13 or later.",
+                minor=str(since),
+                where=Location(use.host, mode.path, mode.line),
+                warn=True,
+            )
 
 
 @check(U011="a flag uses a cloud provider that the upgrade removes")

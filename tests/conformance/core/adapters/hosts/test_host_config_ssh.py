@@ -245,3 +245,16 @@ async def test_unreachable_host_is_reported(server: SshConfig, tmp_path: Path) -
 
 def _fields(ssh: SshConfig) -> dict[str, object]:
     return {"user": ssh.user, "key": ssh.key, "known_hosts": ssh.known_hosts}
+
+
+@pytest.mark.parametrize(("status", "expected"), [(0, ("pull-schema-1-image",)), (1, None)])
+async def test_containerd_deprecations_are_read(
+    server: SshConfig, connections: Connections, tmp_path: Path, status: int, expected: object
+) -> None:
+    table = (
+        "ID  LAST OCCURRENCE  MESSAGE\nio.containerd.deprecation/pull-schema-1-image  2026  Text"
+    )
+    ctr = Path(server.key).parent / "sshd-bin/ctr"
+    ctr.write_text(f"#!/bin/sh\necho '{table}'\nexit {status}\n")
+    ctr.chmod(0o755)
+    assert (await read(connections, tmp_path)).use.runtime_deprecations == expected

@@ -19,7 +19,7 @@
 #   haproxy    the lines of haproxy.cfg that cannot contain a password
 #
 # These modes return rows of "key<TAB>value...":
-#   system     the container runtime, subordinate IDs and SELinux mode; NAME is /
+#   system     the container runtime and its deprecation warnings, subordinate IDs and SELinux mode; NAME is /
 #   process    the arguments and KUBE_ variables of a unit's process; NAME is COMPONENT:MAIN_PID:CGROUP
 #   survey     the host's addresses and the services that run components; NAME is /proc
 LC_ALL=C
@@ -166,6 +166,12 @@ s/^[[:space:]]*http-check[[:space:]]\{1,\}send[^#]*[[:space:]]\(uri[[:space:]]\{
 system() {
 	command -v containerd >/dev/null 2>&1 && row runtime containerd "$(containerd --version 2>/dev/null)"
 	command -v crio >/dev/null 2>&1 && row runtime cri-o "$(crio --version 2>/dev/null | head -n 1)"
+	# Kubespray installs ctr in directories that sudo does not search on every distribution.
+	if used=$(PATH=$PATH:/usr/local/bin:/opt/bin timeout 10 ctr --connect-timeout 1s deprecations list 2>/dev/null </dev/null); then
+		printf '%s\n' "$used" | sed -n 's|^io\.containerd\.deprecation/\([a-z0-9-]\{1,80\}\).*|deprecation	\1|p'
+	else
+		row deprecations unknown
+	fi
 	row pause "$(cat /etc/containerd/config.toml /etc/crio/crio.conf /etc/systemd/system/cri-dockerd.service 2>/dev/null |
 		sed -n 's,^[^#]*/pause:\([0-9A-Za-z._-]*\).*,\1,p' | head -n 1)"
 	grep -hsE '^kubelet:[0-9]{1,20}:[0-9]{1,20}$' /etc/subuid /etc/subgid | while IFS=: read -r _ start count; do
