@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.rehearsal_inputs import as_rollback
-from pawl.app.rollback_readiness import check_objects
+from pawl.check.adapters.rollback import check_objects
 from pawl.check.adapters.scan import storage_versions
 from pawl.check.adapters.scan.live import LiveObjects
 from pawl.check.rollback.objects import ObjectCheck

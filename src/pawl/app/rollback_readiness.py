@@ -18,17 +18,16 @@ from pawl.app.check.waivers import load_if_exists
 from pawl.app.cluster import Cluster
 from pawl.app.plan import skipped_checks
 from pawl.app.rehearse import rehearse_rollback
+from pawl.check.adapters.rollback import check_objects, find_downgrade, unread_source
 from pawl.check.inventory.facts import InventoryFacts
-from pawl.check.ports.scan import AuditLogs, ObjectSource
+from pawl.check.ports.scan import AuditLogs
 from pawl.check.rollback.components import add_on_findings, new_settings
-from pawl.check.rollback.objects import ObjectCheck, undecodable_objects
+from pawl.check.rollback.objects import ObjectCheck
 from pawl.check.rollback.versions import Downgrade
-from pawl.check.scan.facts import UnavailableSource, UnreadableObjects
 from pawl.core.model import waivers
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.facts.effective_version import effective_api_server_minor
 from pawl.core.model.findings import Finding, Location, Subject, finding
 from pawl.core.model.plan import Plan, SkippedCheck
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
@@ -54,29 +53,24 @@ async def with_readiness(
     """
     config, old = cluster.config, Version.parse(plan.target.kubernetes)
     report(ArtifactProgress(text=f"Checking whether the cluster is ready for Kubernetes {old}"))
-    # An API server that emulates the old version already hides the new APIs.
-    server = max(
-        state.api_servers, key=lambda a: effective_api_server_minor(a, state) or old.minor_line
-    )
-    new = max(Version.parse(server.version or str(old)), Version(old.major, old.minor + 1, 0))
     readings = [r for r in await cluster.read_host_usage() if state.host(r.use.host)]
-    uses = (r.use for r in readings if r.use.host == server.host)
-    flags = [flag.flag for use in uses for flag in use.of("kube-apiserver")]
-    downgrade = Downgrade(release_data_for(config), str(new.minor_line), str(old.minor_line), flags)
+    host, new, downgrade = find_downgrade(release_data_for(config), state, readings, old)
     skipped = {name: why for name, why in skipped_checks((), config).items() if name != "changelog"}
     objects, facts, found = ObjectCheck(downgrade), InventoryFacts(), list[Finding]()
     if not downgrade.data.covers(downgrade.new):
-        found.append(_unread("release data", f"this pawl version ends at {downgrade.data.newest}"))
+        found.append(
+            unread_source("release data", f"this pawl version ends at {downgrade.data.newest}")
+        )
     if "scan" not in skipped:
-        found += await check_objects(cluster.object_source(state, server.host), objects)
+        found += await check_objects(cluster.object_source(state, host), objects)
     if "hosts" not in skipped:
         found += await _check_settings(cluster, state, readings, downgrade, old)
     if "inventory" not in skipped:
         try:
             facts = await cluster.inventory_source(None, AuditLogs(), clients=False).read()
         except PawlError as error:
-            found.append(_unread("add-ons", str(error)))
-        found += (_unread(each.source, each.why) for each in facts.unread)
+            found.append(unread_source("add-ons", str(error)))
+        found += (unread_source(each.source, each.why) for each in facts.unread)
         addons = load_addon_table(config.findings.addons)
         found += add_on_findings(facts, addons, new, old, _reverted_add_ons(plan, state))
     try:
@@ -100,23 +94,6 @@ async def with_readiness(
         waivers=tuple(sorted({*plan.waivers, *used})),
         skipped_checks=(*plan.skipped_checks, *gaps),
     ).with_digest()
-
-
-async def check_objects(source: ObjectSource, check: ObjectCheck) -> list[Finding]:
-    """Read all objects that a rollback can affect, and return their findings."""
-    found = []
-    for versions in check.downgrade.affected_resources():
-        try:
-            async for api, item in source.objects(versions):
-                check.add(versions, api, item)
-        except PawlError as error:
-            found.append(_unread(f"resource {versions[0].resource}", str(error)))
-    for fact in await source.storage_versions(list(check.at_risk.values())):
-        if isinstance(fact, UnreadableObjects):
-            found.append(undecodable_objects(fact, check.downgrade.old))
-        elif isinstance(fact, UnavailableSource):
-            found.append(_unread(fact.where, fact.why))
-    return [*found, *check.findings()]
 
 
 async def _check_settings(
@@ -155,7 +132,9 @@ async def _check_settings(
             report(r.host, r.component, f"would not start with {old}: {r.complaint}", r.where)
             for r in rejected
         )
-    unread = (_unread(f"{u.source} on {r.use.host}", u.why) for r in readings for u in r.use.unread)
+    unread = (
+        unread_source(f"{u.source} on {r.use.host}", u.why) for r in readings for u in r.use.unread
+    )
     return [*found, *unread]
 
 
@@ -164,11 +143,6 @@ def _reverted_add_ons(plan: Plan, state: ClusterState) -> set[str]:
     for step in plan.steps:
         after = step.action.after(after)
     return {each.workload for each in state.add_ons if after.add_on(each.workload) != each}
-
-
-def _unread(source: str, why: str) -> Finding:
-    remedy = "Fix the error, or check by hand that it needs nothing from the new version."
-    return finding("B006", source, f"could not be read: {why}", remedy)
 
 
 def _with_owners(

@@ -6,17 +6,21 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
+from pawl.check.adapters.rollback import check_objects, find_downgrade
 from pawl.check.changelog.facts import ApiFacts
 from pawl.check.inventory.facts import InventoryFacts
 from pawl.check.ports.scan import AuditLogs, FactSink
+from pawl.check.rollback.objects import ObjectCheck
 from pawl.check.scan.api_verdicts import ApiVerdicts
 from pawl.check.scan.facts import RunningVersion, ScanFact
 from pawl.check.scan.storage_versions import AtRiskResource
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.host_config import FlagRejection, FlagUse, HostUse
+from pawl.core.model.findings import Finding
 from pawl.core.model.version import Version
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.release_data.rows import Api
+from pawl.core.release_data.store import default_release_data
 from pawl.simulator.world import World
 
 VALIDATED_COMPONENTS = ("kube-apiserver", "kubelet")
@@ -100,6 +104,11 @@ class CompatibleCluster:
 
     def object_source(self, state: ClusterState, host: str) -> FixedObjects:
         return FixedObjects(self._world.manifests)
+
+    async def rollback_findings(self, state: ClusterState, old: Version) -> list[Finding]:
+        data = default_release_data()
+        host, _, downgrade = find_downgrade(data, state, await self.read_host_usage(), old)
+        return await check_objects(self.object_source(state, host), ObjectCheck(downgrade))
 
     def sandbox_blocker(self) -> str | None:
         return "the cluster is simulated"

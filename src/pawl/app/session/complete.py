@@ -15,6 +15,8 @@ if TYPE_CHECKING:
     from pawl.check.scan.api_verdicts import ApiVerdicts
     from pawl.core.model.facts.cluster import ClusterState
     from pawl.core.model.facts.host_config import HostUse
+    from pawl.core.model.findings import Finding
+    from pawl.core.model.version import Version
     from pawl.core.model.waivers import Waiver
     from pawl.core.ports.balancer import Balancer
     from pawl.core.ports.inuse import HostConfigSnapshot
@@ -101,6 +103,15 @@ class Session(ApiSession):
         from pawl.app.factories import sources
 
         return sources.object_source(self, state, host)
+
+    async def rollback_findings(self, state: ClusterState, old: Version) -> list[Finding]:
+        from pawl.app.check.release_data import release_data_for
+        from pawl.check.adapters.rollback import check_objects, find_downgrade
+        from pawl.check.rollback.objects import ObjectCheck
+
+        data = release_data_for(self.config)
+        host, _, downgrade = find_downgrade(data, state, await self.read_host_usage(), old)
+        return await check_objects(self.object_source(state, host), ObjectCheck(downgrade))
 
     def sandbox_blocker(self) -> str | None:
         from pawl.rehearsal.launcher import sandbox_blocker

@@ -11,7 +11,10 @@ from pathlib import Path
 from typing import Protocol
 
 from pawl.core.engine.lease_watch import LeaseWatch
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Finding
 from pawl.core.model.settings.config import Config
+from pawl.core.model.version import Version
 from pawl.core.model.waivers import Waiver
 from pawl.core.ports.add_ons import AddOns
 from pawl.core.ports.artifacts import Artifacts
@@ -43,6 +46,10 @@ class ClusterPorts(Protocol):
     @property
     def waivers(self) -> tuple[Waiver, ...]:
         """Return the waivers of finding codes in the operator's waiver file."""
+        ...
+
+    async def rollback_findings(self, state: ClusterState, old: Version) -> list[Finding]:
+        """Return the findings for objects that need a newer minor version than `old`."""
         ...
 
     @property

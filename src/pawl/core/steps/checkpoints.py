@@ -19,6 +19,7 @@ from pawl.core.engine import ownership
 from pawl.core.engine.context import Context
 from pawl.core.model import waivers
 from pawl.core.model.actions import (
+    CheckRollbackReadiness,
     PointOfNoReturn,
     Preflight,
     Soak,
@@ -38,6 +39,7 @@ from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.config import Config
 from pawl.core.model.similar_findings import describe_unread
 from pawl.core.model.version import Version
+from pawl.core.model.waivers import format_blocker
 from pawl.core.ports.observer import StatePart
 from pawl.core.preflight import checks, interrupted, invariants, skew
 from pawl.core.preflight.checks import hosts
@@ -100,6 +102,16 @@ async def preflight(action: Preflight, ctx: Context) -> str:
     await wait_for_applications(ctx)
     ctx.record(StateObserved(when="before", state=ctx.state, **ctx.stamp()))
     return note + await take_baseline(ctx)
+
+
+@performs(CheckRollbackReadiness)
+async def check_rollback_readiness(action: CheckRollbackReadiness, ctx: Context) -> str:
+    """Check the objects again, because the rollback of the nodes can take hours."""
+    found = await ctx.ports.rollback_findings(ctx.state, Version.parse(ctx.plan.target.kubernetes))
+    if blockers := [each for each in found if not ctx.accepts(each)]:
+        details = "\n".join(f"  - {format_blocker(each)}" for each in blockers)
+        raise StepFailed(f"the cluster is no longer ready for the rollback:\n{details}")
+    return "no new findings"
 
 
 def clock_blockers(plan: Plan, view: RunState, state: ClusterState, config: Config) -> list[str]:

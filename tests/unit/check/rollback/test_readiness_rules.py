@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pawl.app.check.release_data import load_addon_table
-from pawl.app.rollback_readiness import check_objects
+from pawl.check.adapters.rollback import check_objects
 from pawl.check.inventory.facts import Container, InventoryFacts, Release, WorkloadFact
 from pawl.check.rollback.components import add_on_findings, new_settings
 from pawl.check.rollback.objects import ObjectCheck

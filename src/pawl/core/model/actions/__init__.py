@@ -16,7 +16,13 @@ from pawl.core.model.actions.add_ons import InstallAddOn, SetAddOnImages, Upgrad
 from pawl.core.model.actions.api_server import EmulateApiServer, FinalizeApiServer, UpgradeApiServer
 from pawl.core.model.actions.backup import BackupEtcd
 from pawl.core.model.actions.certificates import RenewCertificates
-from pawl.core.model.actions.checkpoints import PointOfNoReturn, Preflight, Soak, VerifyUpgrade
+from pawl.core.model.actions.checkpoints import (
+    CheckRollbackReadiness,
+    PointOfNoReturn,
+    Preflight,
+    Soak,
+    VerifyUpgrade,
+)
 from pawl.core.model.actions.control_plane_node import UpgradeControlPlaneNode
 from pawl.core.model.actions.controllers import UpgradeController, UpgradeKubeProxy
 from pawl.core.model.actions.etcd_cluster import (
@@ -42,6 +48,7 @@ AnyAction = (
     | StageBinaries
     | StageImages
     | UpdateKubeadmConfig
+    | CheckRollbackReadiness
     | RevertKubeadmConfig
     | BackupEtcd
     | MoveEtcdLeader

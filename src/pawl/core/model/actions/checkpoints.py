@@ -19,6 +19,13 @@ class Preflight(Action, frozen=True, kw_only=True, tag="preflight"):
     NON_DISRUPTIVE = True
 
 
+class CheckRollbackReadiness(Action, frozen=True, kw_only=True, tag="check-rollback-readiness"):
+    """Check that no object has started to need the new version since a rollback was planned."""
+
+    SECONDS = 5.0
+    NON_DISRUPTIVE = True
+
+
 class CheckpointCondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A condition on the running component versions that must hold when a soak or approval step
     starts and when it ends.

@@ -18,6 +18,7 @@ from pawl.core.decision import leftovers
 from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.model.actions import (
     AnyAction,
+    CheckRollbackReadiness,
     EnableEtcdDowngrade,
     FinalizeApiServer,
     InstallAddOn,
@@ -253,6 +254,10 @@ def _plan(
         plan_config_revert(draft, release)
     _nodes(draft, actions)
     roll_back_containerd(draft)
+    has_node_steps = any(step.phase == "nodes" for step in draft.steps)
+    if release and has_node_steps and "scan" not in config.findings.skip:
+        why = "Checks again that no object needs the new version."
+        draft.add(f"control-plane/{release}/readiness", CheckRollbackReadiness(), why=why)
     _control_plane(draft, actions, release, best_effort=bool(warnings))
     _etcd(draft, actions)
     _add_ons(draft, actions, "before")
