@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
-import shlex
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +25,7 @@ DEVICE_CLASS = Key("deviceclasses.resource.k8s.io", "", "accelerator")
 DEVICE_API = Key("apiservices.apiregistration.k8s.io", "", "v1.resource.k8s.io")
 LIMITED = Key("deployments.apps", "default", "limited")
 WRITTEN = Key("configmaps", "default", "after-upgrade")
+ANNOUNCED = {("PAWL-B002", "DeviceClass accelerator"), ("PAWL-B003", "Deployment default/limited")}
 RUN_SECONDS = 3600
 
 
@@ -59,17 +58,6 @@ def use_features_of_1_34(user: ApiUser) -> None:
     template = {"metadata": {"labels": labels}, "spec": pod}
     spec = {"selector": {"matchLabels": labels}, "template": template}
     create(user, "/apis/apps/v1/namespaces/default/deployments", LIMITED, spec=spec)
-
-
-def accept_findings(pawl: Pawl) -> list[str]:
-    """Waive the findings that block the rollback, and return their subjects."""
-    refused = pawl.when_healthy("rollback")
-    assert refused.returncode == 2, refused
-    commands = re.findall(r"`pawl (check waive .*?) TEXT`", " ".join(refused.stderr.split()))
-    assert commands, refused
-    for command in dict.fromkeys(commands):
-        pawl(*shlex.split(command), "the test does not depend on it")
-    return [shlex.split(command)[3] for command in commands]
 
 
 def is_api_server_stop(event: Event) -> bool:
@@ -111,14 +99,17 @@ def test_completed_upgrade_is_rolled_back_without_loss(
         upgrade(first, new)
         assert_runs(cluster, new)
         create(user, CONFIG_MAPS, WRITTEN, data={"version": new})
-        announced = []
         if uses_new_features:
             use_features_of_1_34(user)
-            announced = accept_findings(second)
+            for code, subject in ANNOUNCED:
+                second("check", "waive", code, subject, "--reason", "nothing depends on it")
+            wait_until_healthy(lab)
         before, upgraded = second.complete_status(), take_census(user)
         upgraded = {k: v for k, v in upgraded.items() if "pawl-probe" not in k}  # being deleted
 
-        second.digest = second.json("rollback")["digest"]
+        plan = second.json("rollback")
+        second.digest = plan["digest"]
+        announced = {(f["code"], f["subject"]) for f in plan["findings"] if "-B" in f["code"]}
         second("approve", second.digest)
         killed = PawlRun(second)
         assert any(map(is_api_server_stop, killed.events(RUN_SECONDS))), killed.diagnostics()
@@ -139,8 +130,9 @@ def test_completed_upgrade_is_rolled_back_without_loss(
     assert rolled_back[WRITTEN]["data"] == {"version": new}
     assert lost == ({DEVICE_CLASS, DEVICE_API} if uses_new_features else set())
     assert lost_objects(upgraded, take_census(user)) <= {DEVICE_API}
+    assert announced == (ANNOUNCED if uses_new_features else set())
+    assert plan["skipped_checks"] == []
     if uses_new_features:
-        assert all(key.name in " ".join(announced) for key in (DEVICE_CLASS, LIMITED))
         assert rolled_back[LIMITED]["spec"] == upgraded[LIMITED]["spec"]
     measured = second.measured()
     assert_no_user_impact(measured)
