@@ -122,6 +122,11 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
     always do."""
     scrape: float = 0.0
     """Prometheus scrape interval in seconds, or 0 for a lab without monitoring."""
+    real_provider: bool = False
+    """Whether an immutable lab uses terraform-provider-aws instead of the faster substitute."""
+    root_module: str = ""
+    """A Terraform directory that an immutable lab applies instead of its own module, by running the
+    script `create` in it. Its machines get their role from the tag `Role`, and run `versions`."""
     token: str = ""
     """Random, fixed for the lab's life: etcd's initial cluster token."""
 

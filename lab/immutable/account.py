@@ -21,9 +21,11 @@ CGROUP = "aws.cloud"
 MODULE = Path(__file__).with_name("module")
 
 
-def copy_module(directory: Path) -> None:
+def copy_module(directory: Path, *, real_provider: bool = False) -> None:
     """Copy the Terraform module. Its `stop` script gets the lab's interpreter, which has boto3."""
     shutil.copytree(MODULE, directory, dirs_exist_ok=True)
+    if real_provider:
+        shutil.copy(MODULE.with_name("real_scaling.tf"), directory / "group" / "scaling.tf")
     _, script = (MODULE / "stop").read_text().split("\n", 1)
     write(directory / "stop", f"#!{sys.executable}\n{script}", 0o755)
 
@@ -33,7 +35,8 @@ class Account:
 
     def __init__(self, directory: LabDir) -> None:
         self._dir = directory
-        self.module = directory.path / "terraform"
+        self.module = Path(directory.read().root_module or directory.path / "terraform")
+        self.call_log = directory.path / "aws-calls.jsonl"
         self.environment_file = directory.path / "cloud.json"
 
     @property
@@ -71,12 +74,22 @@ class Account:
         """Start the cloud process and apply the module. The machines boot in the background."""
         if not shutil.which("tofu"):
             raise PawlError("the immutable layout needs OpenTofu: install it, with `tofu` in PATH")
+        spec = self._dir.read()
+        if spec.real_provider:
+            from lab.immutable import real_provider  # other layouts do not need gRPC
+
+            real_provider.install()
         if not self.environment_file.exists():
-            copy_module(self.module)
-            self.set_versions(**self._dir.read().versions)
+            if not spec.root_module:
+                copy_module(self.module, real_provider=spec.real_provider)
+                self.set_versions(**spec.versions)
             self._start_cloud()
-        self.tofu("init")
-        self.tofu("apply", "-auto-approve")
+        if spec.root_module:
+            environment = os.environ | self.environment
+            subprocess.run(["./create"], cwd=self.module, env=environment, check=True)
+        else:
+            self.tofu("init")
+            self.tofu("apply", "-auto-approve")
 
     def _start_cloud(self) -> None:
         cgroups.kill(self._dir.name, CGROUP)

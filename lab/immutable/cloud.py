@@ -8,20 +8,26 @@ from __future__ import annotations
 import json
 import logging
 import os
+import re
 import sys
 import threading
 import time
+from collections.abc import Callable
+from io import BytesIO
+from pathlib import Path
 from typing import Any
+from urllib.parse import parse_qsl
 
 import boto3
 from moto.core.models import DEFAULT_ACCOUNT_ID
 from moto.ec2.models import ec2_backends
+from moto.ec2.models.amis import Ami
 from moto.elb.models import elb_backends
 from moto.moto_server.werkzeug_app import DomainDispatcherApplication, create_backend_app
 from werkzeug.serving import make_server
 
 from lab.cluster import Lab
-from lab.immutable import moto_patches, plugin
+from lab.immutable import lifecycle_hooks, moto_patches, plugin, real_provider
 from lab.immutable.account import REGION, Account
 from lab.immutable.elb import Elb
 from lab.immutable.instances import Instances
@@ -31,40 +37,78 @@ from lab.spec import LabSpec
 from lab.store import write
 
 
-def serve(lab: Lab) -> None:
-    """Serve the AWS API and the Terraform provider until the process is killed."""
-    moto_patches.apply()
-    moto, lock = DomainDispatcherApplication(create_backend_app), threading.Lock()
-    ec2: Any = ec2_backends[DEFAULT_ACCOUNT_ID][REGION]
-    balancers: Any = elb_backends[DEFAULT_ACCOUNT_ID][REGION]
+IMAGES = {
+    "ami-00000001": ("075585003325", "Flatcar-stable-4152.2.0-hvm"),
+    "ami-00000002": ("099720109477", "ubuntu/images/hvm-ssd/ubuntu-jammy-22.04-amd64-server-1"),
+}
+"""The owner and name of each machine image."""
 
-    def update() -> None:
-        for instance in ec2.all_instances():
-            instances.update(instance)
-        for balancer in balancers.load_balancers.values():
-            elb.update({i: ec2.get_instance(i).private_ip for i in balancer.instance_ids})
+
+def serve_api(after_request: Callable[[], None], lock: threading.Lock, log: Path) -> dict[str, str]:
+    """Start moto in a thread, and return the environment variables for its clients.
+
+    pawl's requests are appended to `log`. The lab itself uses another access key.
+    """
+    moto_patches.apply()
+    lifecycle_hooks.apply()
+    moto = DomainDispatcherApplication(create_backend_app)
+    ec2: Any = ec2_backends[DEFAULT_ACCOUNT_ID][REGION]
+    for image, (owner, name) in IMAGES.items():
+        ec2.amis[image] = Ami(
+            ec2, image, name=name, owner_id=owner, architecture="x86_64", public=True,
+            virtualization_type="hvm", root_device_type="ebs",
+        )  # fmt: skip
 
     def handle(environ: Any, start_response: Any) -> Any:
+        signed = re.search(r"=pawl/\d+/[^/]+/([^/]+)/", environ.get("HTTP_AUTHORIZATION", ""))
         with lock:  # so that no client sees an instance before it has its lab address
+            if signed:
+                body = environ["wsgi.input"].read(int(environ.get("CONTENT_LENGTH") or 0))
+                environ["wsgi.input"] = BytesIO(body)
+                call = {"Service": signed[1], **dict(parse_qsl(body.decode()))}
+                with log.open("a") as file:
+                    print(json.dumps(call), file=file)
             response = list(moto(environ, start_response))
-            update()
+            after_request()
         return response
 
     server = make_server("127.0.0.1", 0, handle, threaded=True)
     environment = {
         "AWS_ENDPOINT_URL": f"http://127.0.0.1:{server.server_port}",
-        "AWS_ACCESS_KEY_ID": "lab",
+        "AWS_ACCESS_KEY_ID": "pawl",
         "AWS_SECRET_ACCESS_KEY": "lab",
         "AWS_DEFAULT_REGION": REGION,
     }
-    os.environ.update(environment)
+    os.environ.update(environment, AWS_ACCESS_KEY_ID="lab")
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return environment
+
+
+def serve(lab: Lab) -> None:
+    """Serve the AWS API and the Terraform provider until the process is killed."""
+    account, lock, spec = Account(lab.dir), threading.Lock(), lab.spec
+    ec2: Any = ec2_backends[DEFAULT_ACCOUNT_ID][REGION]
+    balancers: Any = elb_backends[DEFAULT_ACCOUNT_ID][REGION]
+
+    def update() -> None:
+        for interface in ec2.enis.values() if spec.root_module else ():
+            instances.assign_member_address(interface)
+        for instance in ec2.all_instances():
+            instances.update(instance)
+        for balancer in balancers.load_balancers.values():
+            elb.update({i: ec2.get_instance(i).private_ip for i in balancer.instance_ids})
+
+    environment = serve_api(update, lock, account.call_log)
     elb = Elb(lab.machine("lb"))
     instances = Instances(lab, elb)
     balancers.describe_instance_health = lambda *_: elb.instance_states()
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    _provider, environment["TF_REATTACH_PROVIDERS"] = plugin.serve(Provider().methods())
-    account = Account(lab.dir)
-    write(account.module / "cluster.auto.tfvars.json", json.dumps(_create_network(lab.spec)))
+    _provider, environment["TF_REATTACH_PROVIDERS"] = (
+        plugin.listen(real_provider.RealProvider(real_provider.install(), account.module))
+        if spec.real_provider
+        else plugin.serve(Provider().methods())
+    )
+    if not spec.root_module:
+        write(account.module / "cluster.auto.tfvars.json", json.dumps(_create_network(spec)))
     write(account.environment_file, json.dumps(environment))
     while True:
         time.sleep(0.25)

@@ -26,6 +26,7 @@ from lab.spec import LabRole
 
 _TRANSITIONS = {"stopped": ("stopping", 64), "terminated": ("shutting-down", 32)}
 """The name and code of the state that EC2 reports while the machine is still shutting down."""
+_ROLE_TAGS = {"etcd": "etcd", "k8s-master": "control-plane", "k8s-worker": "worker"}
 _UNUSED_HOSTS = range(200, 250)
 """Host numbers for the primary interface of etcd instances, which nothing listens on."""
 
@@ -35,7 +36,7 @@ class Instances:
 
     def __init__(self, lab: Lab, elb: Elb) -> None:
         self._lab, self._elb, self._network = lab, elb, lab.spec.network
-        self._s3 = boto3.client("s3")
+        self._s3, self._spec = boto3.client("s3"), lab.spec
         self._threads: dict[str, threading.Thread] = {}
         self._final_states: dict[str, Any] = {}
         self._slots = {role: cycle(range(capacity(role))) for role in ("control-plane", "worker")}
@@ -46,8 +47,8 @@ class Instances:
         """Start the machine of a new moto instance, or update the state of one that is stopping."""
         thread = self._threads.get(instance.id)
         if thread is None:
-            if instance.state == "running":
-                self._threads[instance.id] = self._launch(instance)
+            if instance.state == "running" and (role := self._role(instance)):
+                self._threads[instance.id] = self._launch(instance, role)
         elif thread.is_alive():
             if instance.state in _TRANSITIONS:
                 self._final_states[instance.id] = instance._state
@@ -57,8 +58,18 @@ class Instances:
             if instance.state not in _TRANSITIONS:
                 instance._state = self._final_states.pop(instance.id)
 
-    def _launch(self, instance: Any) -> threading.Thread:
-        role = _user_data(instance)["role"]
+    def assign_member_address(self, interface: Any) -> None:
+        """Give a network interface named "...-etcd-N" the lab address of that member."""
+        _, found, slot = _tag(interface, "Name").rpartition("-etcd-")
+        if found:
+            _set_address(interface, self._network.address("etcd", int(slot)))
+
+    def _role(self, instance: Any) -> Any:
+        if self._spec.root_module:
+            return _ROLE_TAGS.get(_tag(instance, "Role"))
+        return _user_data(instance)["role"]
+
+    def _launch(self, instance: Any, role: LabRole) -> threading.Thread:
         if role == "etcd":
             address = self._network.hosts[next(self._unused_hosts)]
             thread = threading.Thread(target=self._run_member, args=(instance,))
@@ -68,13 +79,13 @@ class Instances:
             slot = next(slot for slot in candidates if slot not in taken)
             address = self._network.address(role, slot)
             thread = threading.Thread(target=self._run_node, args=(instance, role, slot))
-        interface = instance.nics[0]
-        interface.private_ip_address = str(address)
-        interface.private_ip_addresses = [{"Primary": True, "PrivateIpAddress": str(address)}]
+        _set_address(instance.nics[0], address)
         thread.start()
         return thread
 
     def _versions(self, instance: Any) -> dict[str, str] | None:
+        if self._spec.root_module:
+            return self._spec.versions
         data = _user_data(instance)
         content = self._s3.get_object(Bucket=data["bucket"], Key=data["key"])["Body"].read()
         return json.loads(content) if sha256(content).hexdigest() == data["sha256"] else None
@@ -98,7 +109,7 @@ class Instances:
         """Run etcd while its volume and interface are attached. Detaching one cuts the power."""
 
         def is_attached() -> bool:
-            return 1 in instance.nics and "/dev/xvdf" in instance.block_device_mapping
+            return 1 in instance.nics and any(d.endswith("df") for d in [*instance.block_device_mapping])
 
         _sleep_while(lambda: instance.state == "running" and not is_attached())
         if instance.state != "running" or not (versions := self._versions(instance)):
@@ -111,6 +122,15 @@ class Instances:
             self._lab.replace(name, versions=versions)
             _sleep_while(lambda: instance.state == "running" and is_attached())
             self._lab.power_off(name, gracefully=is_attached())
+
+
+def _set_address(interface: Any, address: object) -> None:
+    interface.private_ip_address = str(address)
+    interface.private_ip_addresses = [{"Primary": True, "PrivateIpAddress": str(address)}]
+
+
+def _tag(resource: Any, key: str) -> str:
+    return next((tag["value"] for tag in resource.get_tags() if tag["key"] == key), "")
 
 
 def _user_data(instance: Any) -> Any:

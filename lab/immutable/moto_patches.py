@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from functools import cache
+from functools import cache, partialmethod
 from typing import Any
 
-from moto.autoscaling.models import AutoScalingBackend, InstanceState
+from moto.autoscaling.models import AutoScalingBackend, FakeAutoScalingGroup, InstanceState, LifecycleHook
 from moto.autoscaling.responses import AutoScalingResponse
 from moto.core.responses import ActionResult
 from moto.core.types import Base64EncodedString
+from moto.ec2.models.elastic_network_interfaces import NetworkInterfaceBackend
+from moto.ec2.models.instances import Instance
 from moto.ec2.models.launch_templates import LaunchTemplateVersion
+from moto.route53.responses import Route53
 
 
 @cache
@@ -35,8 +38,17 @@ def apply() -> None:
         (LaunchTemplateVersion, "user_data", property(_user_data)),
         (AutoScalingBackend, "update_attached_elbs", _update_attached_elbs),
         (AutoScalingResponse, "describe_instance_refreshes", _no_instance_refreshes),
+        (FakeAutoScalingGroup, "launch_template", property(_unless_mixed)),
     ):
         setattr(owner, name, value)
+    for wrapped, name, wrapper in (
+        (FakeAutoScalingGroup, "update", _keep_mixed_policy),
+        (LifecycleHook, "__init__", _without_notifications),
+        (Instance, "prep_nics", _copy_security_groups),
+        (NetworkInterfaceBackend, "get_all_network_interfaces", _report_detached),
+        (Route53, "_get_bool_param", _private_with_vpc),
+    ):
+        setattr(wrapped, name, partialmethod(wrapper, getattr(wrapped, name)))
 
 
 def _user_data(version: Any) -> Any:
@@ -52,7 +64,7 @@ def _no_instance_refreshes(_: Any) -> Any:
 def _update_attached_elbs(backend: Any, name: str) -> None:
     """Register each instance once. moto does not allow deregistering the instances of a group."""
     group = backend.autoscaling_groups[name]
-    launched = [state for state in group.active_instances() if not state.was_registered]
+    launched = [state for state in group.active_instances() if not state.was_registered and state.lifecycle_state == "InService"]
     members = {state.instance_id for state in group.active_instances()}
     for balancer in group.load_balancer_names or ():
         if "AddToLoadBalancer" not in str(group.suspended_processes):
@@ -61,3 +73,42 @@ def _update_attached_elbs(backend: Any, name: str) -> None:
         for state in launched:
             state.was_registered = True
     group.ids = members
+
+
+def _keep_mixed_policy(group: Any, update: Any, **new: Any) -> None:
+    """Update a group. Unlike AWS, moto deletes a mixed instances policy that the call omits."""
+    policy = new.pop("mixed_instances_policy", None)
+    kept = policy or group.mixed_instances_policy
+    update(group, mixed_instances_policy=policy, **new)
+    group.mixed_instances_policy = kept
+
+
+def _unless_mixed(group: Any, template: Any = FakeAutoScalingGroup.launch_template) -> Any:
+    """Return the top-level launch template, which AWS omits with a mixed instances policy."""
+    return None if group.mixed_instances_policy else template.fget(group)
+
+
+def _without_notifications(hook: Any, initialize: Any, *args: Any) -> None:
+    """Create a lifecycle hook without the notification target that moto invents."""
+    initialize(hook, *args)
+    hook.role_arn = hook.notification_target_arn = None
+
+
+def _copy_security_groups(instance: Any, prepare: Any, *args: Any, **kwargs: Any) -> None:
+    """Report the security groups of the primary network interface as those of the instance."""
+    prepare(instance, *args, **kwargs)
+    instance.security_groups = instance.security_groups or list(instance.nics[0].group_set)
+
+
+def _private_with_vpc(response: Any, read: Any, name: str, *default: Any) -> Any:
+    """Read a Boolean parameter. A hosted zone is private if the request names a VPC."""
+    is_private = name.endswith(".PrivateZone") and response._get_param("VPC.VPCId")
+    return bool(is_private) or read(response, name, *default)
+
+
+def _report_detached(backend: Any, find: Any, ids: Any = None, filters: Any = None) -> Any:
+    """Find network interfaces. The provider polls until a removed attachment is `detached`."""
+    attachments = (filters or {}).get("attachment.attachment-id", ())
+    return find(backend, ids, filters) or [
+        {"Attachment": {"AttachmentId": a, "Status": "detached"}} for a in attachments
+    ]

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from concurrent import futures
 from typing import Any
 
@@ -47,7 +47,11 @@ def varint(value: int) -> bytes:
 def fields(data: bytes) -> dict[int, Any]:
     """Decode a protobuf message into values by field number. The last occurrence of a field
     wins."""
-    found: dict[int, Any] = {}
+    return dict(decode(data))
+
+
+def decode(data: bytes) -> Iterator[tuple[int, Any]]:
+    """Yield the number and value of each field in a protobuf message."""
     at = 0
 
     def number() -> int:
@@ -65,10 +69,10 @@ def fields(data: bytes) -> dict[int, Any]:
         tag = number()
         size = number()
         if tag & 7 == 2:
-            found[tag >> 3], at = data[at : at + size], at + size
+            yield tag >> 3, data[at : at + size]
+            at += size
         else:
-            found[tag >> 3] = size
-    return found
+            yield tag >> 3, size
 
 
 def load(value: bytes | None) -> Any:
@@ -138,14 +142,13 @@ def serve(methods: Mapping[str, Method]) -> tuple[grpc.Server, str]:
     def handler(method: Callable[[dict[int, Any]], bytes]) -> grpc.RpcMethodHandler:
         return grpc.unary_unary_rpc_method_handler(lambda request, _: method(fields(request)))
 
-    server = grpc.server(futures.ThreadPoolExecutor(8))
-    server.add_generic_rpc_handlers(
-        [
-            grpc.method_handlers_generic_handler(
-                "tfplugin5.Provider", {name: handler(m) for name, m in methods.items()}
-            )
-        ]
-    )
+    handlers = {name: handler(m) for name, m in methods.items()}
+    return listen(grpc.method_handlers_generic_handler("tfplugin5.Provider", handlers))
+
+
+def listen(provider: grpc.GenericRpcHandler) -> tuple[grpc.Server, str]:
+    """Like `serve`, for a provider that handles encoded requests."""
+    server = grpc.server(futures.ThreadPoolExecutor(64), [provider])
     port = server.add_insecure_port("127.0.0.1:0")
     server.start()
     at = {

@@ -1,6 +1,6 @@
 """A substitute for Terraform's AWS provider, for the resource types in the lab's module.
 
-The real provider is only available from Terraform's registry. This one uses the same attribute
+It needs no download, and has none of the real provider's delays. It uses the same attribute
 names and replacement rules, and calls the AWS API. It refreshes only instances and groups.
 """
 
@@ -18,7 +18,9 @@ State = dict[str, Any]
 _NUMBER = ("r", "number")
 TYPES: dict[str, Attributes] = {
     "aws_s3_object": {"id": "c", "bucket": "rf", "key": "rf", "content": "r"},
-    "aws_network_interface": {"id": "c", "subnet_id": "rf", "private_ip": "ocf"},
+    "aws_network_interface": {
+        "id": "c", "subnet_id": "rf", "private_ips": ("rf", LIST), "private_ip": "c",
+    },
     "aws_ebs_volume": {"id": "c", "availability_zone": "rf", "size": ("rf", "number")},
     "aws_instance": {
         "id": "c", "ami": "rf", "instance_type": "rf", "subnet_id": "rf", "private_ip": "c",
@@ -77,6 +79,8 @@ class Provider:
             if instance["State"]["Name"] == "terminated":
                 return None
             return state | {"private_ip": instance["PrivateIpAddress"]}
+        if kind == "aws_network_interface":
+            return state | {"private_ip": state["private_ips"][0]}
         if kind == "aws_autoscaling_group":
             found = self._scaling.describe_auto_scaling_groups(AutoScalingGroupNames=[state["id"]])
             group = found["AutoScalingGroups"][0]
@@ -92,7 +96,7 @@ class Provider:
                 return new["key"]
             case "aws_network_interface":
                 return self._ec2.create_network_interface(
-                    SubnetId=new["subnet_id"], PrivateIpAddress=new["private_ip"]
+                    SubnetId=new["subnet_id"], PrivateIpAddress=new["private_ips"][0]
                 )["NetworkInterface"]["NetworkInterfaceId"]
             case "aws_ebs_volume":
                 zone = new["availability_zone"]

@@ -14,7 +14,6 @@ from typing import Any
 
 import boto3
 import httpx2
-from moto.autoscaling.models import FakeAutoScalingGroup
 from moto.server import ThreadedMotoServer
 
 from lab.immutable import moto_patches
@@ -32,19 +31,6 @@ FAKE_AWS_ENV = {
     "AWS_EC2_METADATA_DISABLED": "true",
     "MOTO_EC2_LOAD_DEFAULT_AMIS": "false",  # every image query would read thousands of AMIs
 }
-
-
-def _keep_mixed_policy(
-    group: Any, *, update: Any = FakeAutoScalingGroup.update, **new: Any
-) -> None:
-    """Update a group. Unlike AWS, moto deletes a mixed instances policy that the call omits."""
-    policy = new.pop("mixed_instances_policy", None)
-    kept = policy or group.mixed_instances_policy
-    update(group, mixed_instances_policy=policy, **new)
-    group.mixed_instances_policy = kept
-
-
-FakeAutoScalingGroup.update = _keep_mixed_policy
 
 
 class StubHosts:

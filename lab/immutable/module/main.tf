@@ -24,9 +24,9 @@ resource "aws_s3_object" "etcd" {
 }
 
 resource "aws_network_interface" "etcd" {
-  count      = length(var.etcd_addresses)
-  subnet_id  = var.subnet
-  private_ip = var.etcd_addresses[count.index]
+  count       = length(var.etcd_addresses)
+  subnet_id   = var.subnet
+  private_ips = [var.etcd_addresses[count.index]]
 }
 
 resource "aws_ebs_volume" "etcd" {
@@ -40,7 +40,7 @@ resource "aws_instance" "etcd" {
   ami           = var.image
   instance_type = "t3.medium"
   subnet_id     = var.subnet
-  tags          = { Name = "${var.name}-etcd-${count.index}" }
+  tags          = { Name = "${var.name}-etcd-${count.index}", "kubernetes.io/cluster/${var.name}" = "owned" }
 
   user_data_replace_on_change = true
   user_data = jsonencode({
@@ -67,6 +67,7 @@ resource "aws_network_interface_attachment" "etcd" {
 
 module "api" {
   source             = "./group"
+  cluster            = var.name
   name               = "${var.name}-api"
   role               = "control-plane"
   size               = var.control_planes
@@ -79,6 +80,7 @@ module "api" {
 
 module "web" {
   source             = "./group"
+  cluster            = var.name
   name               = "${var.name}-web"
   role               = "worker"
   size               = var.workers

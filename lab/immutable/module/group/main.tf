@@ -1,4 +1,5 @@
 # An Auto Scaling group of Kubernetes nodes. A new version affects only future instances.
+variable "cluster" { type = string }
 variable "name" { type = string }
 variable "role" { type = string }
 variable "size" { type = number }
@@ -33,18 +34,4 @@ resource "aws_launch_template" "this" {
     key    = aws_s3_object.this.key
     sha256 = sha256(aws_s3_object.this.content)
   }))
-}
-
-resource "aws_autoscaling_group" "this" {
-  name                = var.name
-  min_size            = var.size
-  max_size            = var.size
-  desired_capacity    = var.size
-  vpc_zone_identifier = [var.subnet]
-  load_balancers      = var.load_balancers
-
-  launch_template {
-    id      = aws_launch_template.this.id
-    version = var.template_version != null ? var.template_version : aws_launch_template.this.latest_version
-  }
 }
