@@ -36,7 +36,6 @@ from lab.labs import open_lab
 from lab.spec import LabSpec
 from lab.store import write
 
-
 IMAGES = {
     "ami-00000001": ("075585003325", "Flatcar-stable-4152.2.0-hvm"),
     "ami-00000002": ("099720109477", "ubuntu/images/hvm-ssd/ubuntu-jammy-22.04-amd64-server-1"),

@@ -109,7 +109,9 @@ class Instances:
         """Run etcd while its volume and interface are attached. Detaching one cuts the power."""
 
         def is_attached() -> bool:
-            return 1 in instance.nics and any(d.endswith("df") for d in [*instance.block_device_mapping])
+            return 1 in instance.nics and any(
+                d.endswith("df") for d in [*instance.block_device_mapping]
+            )
 
         _sleep_while(lambda: instance.state == "running" and not is_attached())
         if instance.state != "running" or not (versions := self._versions(instance)):

@@ -5,7 +5,12 @@ from __future__ import annotations
 from functools import cache, partialmethod
 from typing import Any
 
-from moto.autoscaling.models import AutoScalingBackend, FakeAutoScalingGroup, InstanceState, LifecycleHook
+from moto.autoscaling.models import (
+    AutoScalingBackend,
+    FakeAutoScalingGroup,
+    InstanceState,
+    LifecycleHook,
+)
 from moto.autoscaling.responses import AutoScalingResponse
 from moto.core.responses import ActionResult
 from moto.core.types import Base64EncodedString
@@ -64,7 +69,11 @@ def _no_instance_refreshes(_: Any) -> Any:
 def _update_attached_elbs(backend: Any, name: str) -> None:
     """Register each instance once. moto does not allow deregistering the instances of a group."""
     group = backend.autoscaling_groups[name]
-    launched = [state for state in group.active_instances() if not state.was_registered and state.lifecycle_state == "InService"]
+    launched = [
+        state
+        for state in group.active_instances()
+        if not state.was_registered and state.lifecycle_state == "InService"
+    ]
     members = {state.instance_id for state in group.active_instances()}
     for balancer in group.load_balancer_names or ():
         if "AddToLoadBalancer" not in str(group.suspended_processes):

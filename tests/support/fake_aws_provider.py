@@ -81,7 +81,9 @@ TYPES: dict[str, dict[str, str | tuple[str, Any]]] = {
     "aws_autoscaling_group": {
         "id": "c", "name": "rf", "desired_capacity": ("o", "number"), "max_size": ("r", "number"),
         "max_instance_lifetime": ("o", "number"), "vpc_zone_identifier": ("o", LIST),
+        "launch_template": ("o", STRINGS), "instance_refresh": ("o", LIST),
     },
+    "aws_launch_template": {"id": "c", "user_data": "r", "latest_version": "cu"},
     "aws_autoscaling_schedule": {"id": "c", "autoscaling_group_name": "rf"},
     "aws_network_interface_attachment": {
         "id": "c", "network_interface_id": "rf", "instance_id": "rf",

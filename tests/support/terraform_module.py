@@ -12,16 +12,18 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from pawl.core.model.settings.access import ApiConfig
+from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.groups import GroupConfig, TerraformGroupConfig
 from pawl.infra.group_commands import GroupCommands
-from pawl.infra.terraform_cli.command import Terraform
 from pawl.infra.terraform_cli.driver import TerraformDriver
+from pawl.infra.terraform_cli.root_module import RootModule
+from pawl.infra.terraform_cli.templates import TerraformTemplates
 from support.paths import FIXTURES
 
 CORE = (sys.executable, str(FIXTURES / "terraform.py"))
 TOFU = ("tofu",)
 OLD, NEW = "3.5.33", "3.6.14"
-PUBLISH = ("sh", "-c", 'echo "etcd_version = \\"$0\\"" >terraform.tfvars', "{version}")
 ROOT_MODULE = """
 variable "etcd_version" {}
 module "etcd" {
@@ -68,16 +70,31 @@ class Module:
         resources = (r for r in state["resources"] if r["type"] == kind)
         return [i["attributes"]["id"] for r in resources for i in r["instances"]]
 
-    def driver(self, **settings: Any) -> TerraformDriver:
-        defaults = {"resource": "module.etcd.aws_instance.etcd", "command": self.command}
-        config = TerraformGroupConfig(
-            directory=str(self.directory), environment=("TF_REATTACH_*",), **defaults | settings
-        )
-        group = GroupConfig(name="etcd", role="etcd", terraform=config, publish=PUBLISH)
-        work_dir = self.directory / "pawl"
+    def group(self, **settings: Any) -> GroupConfig:
+        """Return the etcd group, with other `terraform` settings if given."""
+        defaults = {
+            "resource": "module.etcd.aws_instance.etcd",
+            "command": self.command,
+            "variable": "etcd_version",
+        }
+        config = TerraformGroupConfig(directory=str(self.directory), **defaults | settings)
+        return GroupConfig(name="etcd", role="etcd", terraform=config)
+
+    def connect(
+        self, *groups: GroupConfig
+    ) -> tuple[TerraformDriver, TerraformTemplates, RootModule]:
+        """Return the objects of a new pawl process. The driver is that of the first group."""
+        config = Config(cluster="t", api=ApiConfig(endpoint="", kubeconfig=""), groups=groups)
+        group, work_dir = groups[0], self.directory / "pawl"
         environment = {**self.environment, "TF_CLI_ARGS_plan": "-destroy"}  # must not be passed on
+        assert group.terraform
+        root = RootModule(group.terraform.root, config, work_dir, environment)
         commands = GroupCommands(group, self.directory, work_dir, os.environ)
-        return TerraformDriver(group, config, Terraform(config, work_dir, environment), commands)
+        driver = TerraformDriver(group, root, work_dir, commands)
+        return driver, TerraformTemplates(config, self.directory, [root], {"etcd": driver}), root
+
+    def driver(self, **settings: Any) -> TerraformDriver:
+        return self.connect(self.group(**settings))[0]
 
 
 @contextmanager

@@ -31,6 +31,7 @@ from pawl.app.helm_charts import with_charts
 from pawl.app.observe import observe_with_retry
 from pawl.app.packs import fault_findings
 from pawl.app.releases import NewestReleases, known_releases, releases_by_minor, resolve_release
+from pawl.app.template_preview import with_template_problems
 from pawl.core.adapters.config.kubespray import read as read_kubespray
 from pawl.core.engine.checksums import collect_checksums
 from pawl.core.model import pod_network
@@ -49,6 +50,7 @@ from pawl.core.planning.kubespray import newest_release
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.ports.hosts import Runtime
 from pawl.core.ports.journal import Journal
+from pawl.core.ports.templates import Templates
 from pawl.core.preflight import versions
 from pawl.core.preflight.default_etcd import with_default
 from pawl.core.preflight.excluded_workers import exclude
@@ -225,6 +227,7 @@ async def plan_with_state(
             experience=past_step_durations(cluster.journal),
             as_of=as_of,
             kubeadm=kubeadm,
+            templates=cluster.templates,
         )
     if faults := tuple(fault_findings(cluster)):
         new_plan = replace(new_plan, findings=(*new_plan.findings, *faults)).with_digest()
@@ -290,6 +293,7 @@ async def compute_plan(
     experience: DurationHistory | None = None,
     as_of: Plan | None = None,
     kubeadm: KubeadmConfig | None = None,
+    templates: Templates | None = None,
 ) -> Plan:
     """Create an upgrade plan from the given cluster state.
 
@@ -352,6 +356,7 @@ async def compute_plan(
         plan = make(target, state)  # fails before any download, and lists the required files
         if pin is None:
             return plan
+        state = await with_template_problems(state, plan, templates)
         fetched = await pin(plan, state)
         if check_compatibility is not None and any(
             query.cause == "no-binary" for query in found.evidence.not_validated

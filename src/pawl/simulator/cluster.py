@@ -27,6 +27,7 @@ from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.groups import GroupDriver
 from pawl.core.ports.journal import Journal
 from pawl.core.ports.lock import Locked, LockRecord
+from pawl.core.ports.templates import Templates
 from pawl.core.verify.checks.monitor import MetricCheckSetup
 from pawl.core.verify.checks.pack_runner import PackRunner
 from pawl.core.verify.checks.silencing import SilenceSetup
@@ -112,6 +113,7 @@ class SimSession(CompatibleCluster):
         self.balancer: Balancer | None = (
             ports.SimBalancer(self.process) if world.has_balancer else None
         )
+        self.templates: Templates | None = None
         self.groups: dict[str, GroupDriver] = {
             name: SimGroupDriver(self.process, name) for name in world.groups
         }

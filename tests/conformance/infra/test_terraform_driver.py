@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import shlex
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,10 +14,6 @@ import pytest
 from anyio.lowlevel import checkpoint
 
 from pawl.core.model.errors import StepFailed, Unreachable
-from pawl.core.model.settings.access import ApiConfig
-from pawl.core.model.settings.config import Config
-from pawl.core.model.settings.groups import GroupConfig
-from pawl.infra.terraform_cli.publish import CheckedCommands
 from support.terraform_module import NEW, Module, applied_module
 
 pytestmark = pytest.mark.anyio
@@ -89,7 +84,7 @@ async def test_provisioner_runs_for_one_machine_once_it_is_acknowledged(module: 
     )
     module.run("apply", "-auto-approve")
     (module.directory / "joined").unlink()
-    (problem,) = (await module.driver(stop=STOP).describe()).problems
+    _, (problem,) = await module.driver(stop=STOP).preview({}, "", ())
     entries = tuple(re.findall(r'add "(.*)" to', problem.message))
     await module.driver(acknowledged=entries).retire(
         module.ids()[2], "etcd-2", checkpoint, shrink=False
@@ -166,28 +161,6 @@ async def test_configuration_errors_name_the_fix(module: Module) -> None:
     (module.directory / "terraform.tfvars").unlink()
     with pytest.raises(StepFailed, match="plan: No value for required variable"):
         await module.driver().describe()
-
-
-async def test_publish_applies_a_template_but_not_the_machines(module: Module) -> None:
-    root, ids = module.directory, module.ids()
-    (root / "terraform").write_text(f'#!/bin/sh\nexec {shlex.join(module.command)} "$@"\n')
-    (root / "terraform").chmod(0o755)
-
-    async def publish(target: str) -> None:
-        command = ("./terraform", "apply", "-auto-approve", target, "-var=etcd_version={version}")
-        group = GroupConfig(name="web", role="worker", asg="web", publish=command)
-        config = Config(cluster="t", api=ApiConfig(endpoint="", kubeconfig=""), groups=(group,))
-        await CheckedCommands(group, root, root / "pawl", module.environment, config).publish(
-            "9.9.9", checkpoint
-        )
-
-    with pytest.raises(StepFailed, match=r"nothing was applied.*aws_instance.etcd\[0\] would be"):
-        await publish("-target=module.etcd")
-    assert "9.9.9" not in (root / "terraform.tfstate").read_text()
-    await publish("-target=module.etcd.aws_s3_object.boot")
-    assert "9.9.9" in (root / "terraform.tfstate").read_text()
-    assert module.ids() == ids
-    assert not list(root.glob("pawl/**/pawl-plan-*"))
 
 
 async def test_gate_follows_the_plan_and_precedes_the_stop(module: Module) -> None:

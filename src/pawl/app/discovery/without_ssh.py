@@ -32,6 +32,7 @@ from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.text import single_line
 from pawl.infra.aws.api import BotoClient
 from pawl.infra.aws.discovery import discover as discover_aws
+from pawl.infra.terraform.discovery import Member
 
 
 class ApiDraft(msgspec.Struct, frozen=True, kw_only=True):
@@ -40,13 +41,26 @@ class ApiDraft(msgspec.Struct, frozen=True, kw_only=True):
     config: dict[str, Any]
     hosts: Sequence[HostConfig]
     notes: Sequence[str]
+    nodes: Sequence[Member] = ()
+    etcd_urls: Sequence[str] = ()
+    """The URLs of etcd's members, as far as they are known."""
+
+    @property
+    def group_hint(self) -> str:
+        """Return the note about the group settings that only the operator can add."""
+        if "groups" not in self.config:
+            return "to upgrade by replacing machines, add `groups` (docs/how-to/machine-groups.md)"
+        return (
+            "if Terraform manages the groups, run this command with --terraform; otherwise, add "
+            "`publish` commands, an etcd group and any empty groups (docs/how-to/machine-groups.md)"
+        )
 
 
 async def discover_without_ssh(kubeconfig: Path, cluster: str, etcd: EtcdConfig | None) -> ApiDraft:
     """Inspect a cluster through its API, and return a draft pawl.yaml for it.
 
     Args:
-        cluster: The name for the cluster, or "" to use its name in the kubeconfig.
+        cluster: The name for the cluster, or "" to use its name in AWS tags or the kubeconfig.
         etcd: The etcd credentials, if any. Empty `endpoints` are read from the API servers' flags.
 
     Raises:
@@ -59,7 +73,12 @@ async def discover_without_ssh(kubeconfig: Path, cluster: str, etcd: EtcdConfig 
         ports = dict(await advertised_api_servers(client))
         hosts = hosts_from_nodes(nodes, ports)
         servers = [h for h in hosts if "control-plane" in h.roles]
-        endpoints = etcd and (etcd.endpoints or await _etcd_servers(client, servers))
+        try:
+            endpoints = (etcd.endpoints if etcd else ()) or await _etcd_servers(client, servers)
+        except PawlError:
+            if etcd:
+                raise
+            endpoints = ()
     api = {"endpoint": context.cluster.server, **await _direct_access(kubeconfig, servers, ports)}
     config: dict[str, Any] = {
         "cluster": sanitize_cluster_name(cluster or context.cluster_name),
@@ -77,7 +96,7 @@ async def discover_without_ssh(kubeconfig: Path, cluster: str, etcd: EtcdConfig 
             "and --etcd-key"
         )
     else:
-        config["etcd"] = {"endpoints": await _all_members(etcd, endpoints or ())}
+        config["etcd"] = {"endpoints": await _all_members(etcd, endpoints)}
     if manager := detect_managing_tool([surveyed_node(node) for node in nodes]):
         notes.append(f"this cluster is managed by {manager[0]}; upgrade it with {manager[1]}")
     roles: dict[str, GroupRole] = {h.name: "control-plane" for h in servers}
@@ -91,15 +110,25 @@ async def discover_without_ssh(kubeconfig: Path, cluster: str, etcd: EtcdConfig 
         host_and_port(context.cluster.server)[0],
         next(iter(ports.values()), 6443),
     )
-    config |= aws.sections
-    notes += aws.notes
-    if "groups" not in config:
-        notes.append(
-            "to upgrade by replacing machines, add `groups` (docs/how-to/machine-groups.md)"
-        )
-    elif etcd is not None:
-        notes.append("to upgrade separate etcd machines, add a group with the role `etcd`")
-    return ApiDraft(config=config, hosts=hosts, notes=[single_line(note) for note in notes])
+    names = {n.metadata.name for n in nodes}
+    config |= aws.sections | ({"cluster": config["cluster"]} if cluster else {})
+    return ApiDraft(
+        config=config,
+        hosts=hosts,
+        notes=[single_line(note) for note in (*notes, *aws.notes)],
+        nodes=[_member(n, roles.get(n.metadata.name, "worker")) for n in nodes]
+        + [Member("control-plane", frozenset({h.address})) for h in servers if h.name not in names],
+        etcd_urls=[*endpoints, *config.get("etcd", {}).get("endpoints", ())],
+    )
+
+
+def _member(node: NodePart, role: GroupRole) -> Member:
+    return Member(
+        role,
+        frozenset(a.address for a in node.status.addresses or ()),
+        node.instance_id if node.spec.provider_id.startswith("aws:") else "",
+        node.status.node_info.kubelet.removeprefix("v").partition("+")[0].partition("-")[0],
+    )
 
 
 async def _direct_access(

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import os
+from functools import partial
 from typing import TYPE_CHECKING
 
 from pawl.core.model.environment import without_sudo_password
 from pawl.core.ports.groups import GroupDriver
-from pawl.infra.aws.driver import AsgDriver, ProblemSource
+from pawl.infra.aws.driver import AsgDriver
 from pawl.infra.command_driver import CommandDriver
-from pawl.infra.terraform_cli.command import Terraform
+from pawl.infra.group_commands import GroupCommands
 from pawl.infra.terraform_cli.driver import TerraformDriver
-from pawl.infra.terraform_cli.publish import CheckedCommands
+from pawl.infra.terraform_cli.publish import publish_asg
 
 if TYPE_CHECKING:
     from pawl.app.session.hosts import HostSession
@@ -23,19 +24,17 @@ def create_drivers(session: HostSession) -> dict[str, GroupDriver]:
     environment = {**without_sudo_password(os.environ), "KUBECONFIG": config.api.kubeconfig}
     balancer = config.load_balancer.name if config.load_balancer else ""
     drivers: dict[str, GroupDriver] = {}
-    sources: list[ProblemSource] = []
-    for group in sorted(config.groups, key=lambda g: bool(g.asg)):  # `sources` must be complete
+    for group in config.groups:
         work_dir = session.state_dir / "groups" / group.name
-        commands = CheckedCommands(
-            group, session.path.resolve().parent, work_dir, environment, config
-        )
-        if group.terraform:
-            terraform = Terraform(group.terraform, work_dir)
-            driver = TerraformDriver(group, group.terraform, terraform, commands)
-            drivers[group.name] = driver
-            sources.append(driver.asg_problems)
-        elif group.command:
+        commands = GroupCommands(group, session.path.resolve().parent, work_dir, environment)
+        module = next((m for m in session.root_modules if group in m.groups), None)
+        if group.command:
             drivers[group.name] = CommandDriver(group, group.command, commands)
+        elif module and not group.asg:
+            drivers[group.name] = TerraformDriver(group, module, work_dir, commands, session.aws)
+        elif module and not group.publish:
+            publish = partial(publish_asg, module, group, config.groups, work_dir)
+            drivers[group.name] = AsgDriver(group, session.aws, publish, balancer)
         else:
-            drivers[group.name] = AsgDriver(group, session.aws, commands.publish, balancer, sources)
-    return {group.name: drivers[group.name] for group in config.groups}
+            drivers[group.name] = AsgDriver(group, session.aws, commands.publish, balancer)
+    return drivers

@@ -73,6 +73,8 @@ async def apply_merged(
     """
     config, journal = cluster.config.gitops, cluster.journal
     require_merged(repository, folder, branch)
+    if cluster.templates:
+        cluster.templates.use_merged_files()
     file = Path(config.versions)
     merge = next(iter(repository.changes(file)), repository.head())
     desired = versions_file.parse(repository.text(file) or "", str(file))

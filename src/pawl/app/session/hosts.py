@@ -15,8 +15,10 @@ if TYPE_CHECKING:
     from pawl.core.ports.groups import GroupDriver
     from pawl.core.ports.hosts import Runtime
     from pawl.core.ports.inuse import FlagValidator
+    from pawl.core.ports.templates import Templates
     from pawl.infra.aws.api import Aws
     from pawl.infra.terraform_cli.command import Terraform
+    from pawl.infra.terraform_cli.root_module import RootModule
 
 
 def raise_open_file_limit() -> None:
@@ -36,6 +38,20 @@ class HostSession(LocalSession):
         from pawl.app.factories.groups import create_drivers
 
         return create_drivers(self)
+
+    @cached_property
+    def root_modules(self) -> list[RootModule]:
+        from pawl.infra.terraform_cli.root_module import RootModule
+
+        roots = dict.fromkeys(g.terraform.root for g in self.config.groups if g.terraform)
+        return [RootModule(root, self.config, self.state_dir) for root in roots]
+
+    @cached_property
+    def templates(self) -> Templates | None:
+        from pawl.infra.terraform_cli.templates import TerraformTemplates
+
+        directory = self.path.resolve().parent
+        return TerraformTemplates(self.config, directory, self.root_modules, self.groups)
 
     @cached_property
     def infrastructure(self) -> Terraform | None:

@@ -50,6 +50,8 @@ def init(
     jump: str = "",
     load_balancer: str = "",
     no_ssh: Annotated[bool, SWITCH] = False,
+    terraform: Path | None = None,
+    var_file: Annotated[tuple[Path, ...], Parameter(negative="")] = (),
     etcd_endpoints: str = "",
     etcd_ca: Path | None = None,
     etcd_cert: Path | None = None,
@@ -79,6 +81,7 @@ def init(
         pawl init -k admin.conf --inventory inventory/mycluster/inventory.ini
         pawl init --no-ssh --context prod
         pawl init --no-ssh --etcd-ca ca.crt --etcd-cert etcd.crt --etcd-key etcd.key
+        pawl init --terraform envs/prod --context prod
         pawl init hosts.csv -k admin.conf -o - | less
 
     Parameters
@@ -116,6 +119,11 @@ def init(
     no_ssh
         Do not log in to any host. pawl can then check the cluster and replace its machines, but
         cannot upgrade them in place.
+    terraform
+        The Terraform or OpenTofu root module that manages the cluster's machines. pawl derives the
+        machine groups from its state. This implies --no-ssh.
+    var_file
+        With --terraform, a variables file that Terraform does not load automatically.
     etcd_endpoints
         With --no-ssh, the etcd client URLs, separated by commas. Defaults to those that the API
         servers use.
@@ -128,7 +136,8 @@ def init(
     output
         The file to write, or "-" for standard output, in which case no certificate is saved.
     cluster
-        The cluster's name. Defaults to its name in the kubeconfig (`kubernetes` with kubeadm).
+        The cluster's name. Defaults to its name in AWS tags or in the kubeconfig (`kubernetes` with
+        kubeadm).
     force
         Overwrite an existing file.
     """
@@ -142,6 +151,9 @@ def init(
     if not output.parent.is_dir():
         raise ConfigError(str(output), [f"there is no directory {output.parent}; create it first"])
     etcd_files = {"ca": etcd_ca, "cert": etcd_cert, "key": etcd_key}
+    if var_file and not terraform:
+        raise ConfigError("--var-file", ["requires --terraform"])
+    no_ssh = no_ssh or terraform is not None
     _check_access_options(
         no_ssh=no_ssh,
         for_ssh=(
@@ -164,7 +176,8 @@ def init(
         return _write_draft(output, _draft_from_host_list(hosts, source, cluster))
     base = Path.cwd() if to_stdout else output.parent.resolve()
     if no_ssh:
-        return _write_without_ssh(source, base, output, cluster, etcd_files, etcd_endpoints)
+        module = _terraform_settings(terraform, var_file, base) if terraform else {}
+        return _write_without_ssh(source, base, output, cluster, etcd_files, etcd_endpoints, module)
     installer = _kubespray_settings(inventory, kubespray, base)
     jump_candidate = ""
     logins: Sequence[HostConfig] = ()
@@ -227,6 +240,29 @@ def _kubespray_settings(
     return {name: _config_path(path, base) for name, path in paths.items() if path}
 
 
+def _terraform_settings(directory: Path, var_files: Sequence[Path], base: Path) -> dict[str, Any]:
+    """Return the `terraform` settings that all groups share."""
+    from pawl.app.discovery.terraform import detect_command
+
+    if missing := [path for path in (directory, *var_files) if not path.expanduser().exists()]:
+        raise ConfigError("pawl init", [f"{path}: does not exist" for path in missing])
+    settings: dict[str, Any] = {"directory": _config_path(directory, base)}
+    if (command := detect_command(directory.expanduser())) != "terraform":
+        settings["command"] = [command]
+    if var_files:
+        settings["var_files"] = [_config_path(file, base) for file in var_files]
+    return settings
+
+
+def _choose(question: str, options: Sequence[str]) -> str:
+    """Ask the operator for one of the options. Return "" without a terminal or an answer."""
+    while sys.stdin.isatty():
+        print(f"{question} ({', '.join(options)}) ", end="", file=sys.stderr, flush=True)
+        if (answer := sys.stdin.readline().strip()) in ("", *options):
+            return answer
+    return ""
+
+
 def _check_access_options(
     *, no_ssh: bool, for_ssh: Sequence[object], for_etcd: Sequence[object]
 ) -> None:
@@ -246,10 +282,12 @@ def _write_without_ssh(
     cluster: str,
     etcd_files: Mapping[str, Path | None],
     etcd_endpoints: str,
+    terraform: Mapping[str, Any],
 ) -> int:
     """Inspect the cluster through its API, then write pawl.yaml."""
     import anyio
 
+    from pawl.app.discovery.terraform import with_terraform_groups
     from pawl.app.discovery.without_ssh import discover_without_ssh
 
     files = {name: _config_path(path, base) for name, path in etcd_files.items() if path}
@@ -272,6 +310,11 @@ def _write_without_ssh(
     absolute = {name: str(resolve_path(base, path)) for name, path in files.items()}
     etcd = msgspec.convert({**absolute, "endpoints": urls}, EtcdConfig) if files else None
     found = anyio.run(discover_without_ssh, kubeconfig, cluster, etcd)
+    if terraform:
+        print("reading the Terraform plan, which can take a few minutes", file=sys.stderr)
+        found = anyio.run(with_terraform_groups, found, terraform, base, _choose)
+    else:
+        found = msgspec.structs.replace(found, notes=[*found.notes, found.group_hint])
     data = {
         name: value | paths[name] if name in paths else value
         for name, value in found.config.items()
@@ -286,6 +329,9 @@ def _write_without_ssh(
     roles = Counter(host.roles[0] for host in found.hosts)
     counted = ", ".join(f"{number} {role}" for role, number in sorted(roles.items()))
     print(f"wrote {output}: cluster {data['cluster']} with {counted or 'no nodes'}")
+    for group in (g for g in data.get("groups", ()) if "terraform" in g):
+        resource, variable = group["terraform"]["resource"], group["terraform"].get("variable")
+        print(f"group {group['name']}: {resource}" + (f", set by {variable}" if variable else ""))
     for note in found.notes:
         print(f"- {note}")
     load_config(output)

@@ -29,6 +29,7 @@ from pawl.core.ports.kube import Kube, LeaderLeases
 from pawl.core.ports.observer import Observer
 from pawl.core.ports.pod_network import PodNetwork
 from pawl.core.ports.prober import Prober
+from pawl.core.ports.templates import Templates
 from pawl.core.ports.temporary_changes import TemporaryChanges
 from pawl.core.ports.workloads import WorkloadReader
 from pawl.core.verify.checks.monitor import MetricCheckSetup
@@ -90,6 +91,8 @@ class ClusterPorts(Protocol):
     def balancer(self) -> Balancer | None: ...
     @property
     def groups(self) -> Mapping[str, GroupDriver]: ...
+    @property
+    def templates(self) -> Templates | None: ...
     @property
     def artifacts(self) -> Artifacts: ...
     @property

@@ -295,6 +295,12 @@ class NodesLeftOut(Detail, frozen=True, kw_only=True, tag="nodes-left-out"):
     nodes: tuple[str, ...]
 
 
+class TerraformChecked(Detail, frozen=True, kw_only=True, tag="terraform-checked"):
+    """The final Terraform plans left these tasks for the operator."""
+
+    tasks: tuple[str, ...]
+
+
 class ProxyRolloutStalled(Detail, frozen=True, kw_only=True, tag="kube-proxy-rollout-stalled"):
     """These NotReady nodes stall the kube-proxy rollout."""
 
@@ -388,6 +394,7 @@ AnyEvent = (
     | StateObserved
     | Drained
     | NodesLeftOut
+    | TerraformChecked
     | ProxyRolloutStalled
     | NetworkTested
     | BaselineChanged

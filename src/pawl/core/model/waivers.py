@@ -32,6 +32,8 @@ WAIVABLE_EXCEPTIONS = (
     "PAWL-G008",
     "PAWL-G017",
     "PAWL-G018",
+    "PAWL-G031",
+    "PAWL-G032",
     "PAWL-W000",
     "PAWL-W105",
     "PAWL-W106",
@@ -43,7 +45,7 @@ WAIVABLE_EXCEPTIONS = (
 """Finding codes that can be waived although they start with one of `UNWAIVABLE_PREFIXES`. The
 operator may know more about a host or binary than pawl can observe, and a workload's owner decides
 which pods and data may be lost."""
-DATA_LOSS_CODES = ("PAWL-G017", "PAWL-G018", "PAWL-W000", "PAWL-W105", "PAWL-W106")
+DATA_LOSS_CODES = ("PAWL-G017", "PAWL-G018", "PAWL-G032", "PAWL-W000", "PAWL-W105", "PAWL-W106")
 """The findings whose waiver lets a run delete pods or data permanently. A waiver of PAWL-W000 does
 so by skipping the search for local volumes."""
 UNUSED, EXPIRED = "PAWL-K004", "PAWL-K005"

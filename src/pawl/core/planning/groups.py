@@ -23,6 +23,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.add_ons import with_version
+from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.version import Version, keeps_newer_patch
 from pawl.core.planning import maintenance
 from pawl.core.planning.backups import add_point_of_no_return, back_up
@@ -112,13 +113,16 @@ def publish(draft: Draft, group: Group, target: Version, source: str = "") -> No
     template's previous version, and defaults to the version of the old machines."""
     if (group.name, target) in draft.published:
         return
-    command = next((g.publish for g in draft.config.groups if g.name == group.name), ())
+    unknown = GroupConfig(name=group.name, role=group.role)
+    config = next((g for g in draft.config.groups if g.name == group.name), unknown)
+    command, sets_version = config.publish_command, config.publish or config.version_variable
     final = draft.target.etcd if group.role == "etcd" else draft.target.kubernetes
     is_intermediate = not draft.is_rollback and target != Version.parse(final)
-    if is_intermediate and not command and any(m.outdated for m in group.active):
+    if is_intermediate and not sets_version and (command or any(m.outdated for m in group.active)):
         draft.refuse(
-            f"Group {group.name} must run {target} before {final}, but its template has already "
-            f"changed. Set the group's `publish` command, or plan the upgrade to {target} first.",
+            f"Group {group.name} must run {target} before {final}, but pawl cannot set the "
+            "version of its template. Set the group's `terraform.variable` or `publish`, or plan "
+            f"the upgrade to {target} first.",
             "G012",
         )
     others = (v for v in _versions(draft, group) if v != target)
@@ -133,12 +137,25 @@ def publish(draft: Draft, group: Group, target: Version, source: str = "") -> No
     draft.add(
         f"{_prefix(group, target)}/publish",
         action,
-        why=f"Runs this command on the runner: {format_command(with_version(command, str(target)))}"
-        if command
-        else f"Pauses until you have updated the template of group {group.name} to {target}.",
+        why=_describe_publish(config, group, str(target)),
         risk="Every machine that the group launches from now on uses this template.",
         keep=True,
     )
+
+
+def _describe_publish(config: GroupConfig, group: Group, version: str) -> str:
+    if config.publish:
+        command = format_command(with_version(config.publish, version))
+        return f"Runs this command on the runner: {command}"
+    values = config.variables_for(version).items()
+    sentences = [f"Sets the Terraform variable {name} to {value}." for name, value in values]
+    if config.asg and config.terraform:
+        sentences.append(f"Checks and applies the Terraform plan for {config.terraform.resource}.")
+    if sentences:
+        return " ".join(sentences)
+    if all(m.outdated for m in group.active):
+        return f"Uses the current template of group {group.name}, which must contain {version}."
+    return f"Pauses until you have updated the template of group {group.name} to {version}."
 
 
 def replacement(draft: Draft, group: Group, host: str, target: Version) -> ReplaceMachine:

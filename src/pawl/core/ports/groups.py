@@ -34,8 +34,8 @@ class GroupDriver(Protocol):
         ...
 
     async def publish(self, version: str, gate: Gate) -> None:
-        """Run the group's `publish` command for a version such as "1.31.2". pawl calls this only
-        if the command is configured."""
+        """Update the group's template to a version such as "1.31.2". pawl calls this only if the
+        group has a `GroupConfig.publish_command`."""
         ...
 
     async def hold(self) -> None:

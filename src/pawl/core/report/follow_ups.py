@@ -11,6 +11,7 @@ from pawl.core.model.events import (
     ProxyRolloutStalled,
     Quarantined,
     RunEnded,
+    TerraformChecked,
     of_type,
 )
 from pawl.core.model.findings import Severity
@@ -62,6 +63,7 @@ def follow_ups(
         if isinstance(e, Quarantined) and not e.host
     ]
     tasks += _remaining_workers(plan, events)
+    tasks += [task for e in [*of_type(events, TerraformChecked)][-1:] for task in e.tasks]
     if plan.kubespray_inventory:
         is_partial = bool(plan.target.kubernetes and (plan.target.only or plan.target.selection))
         is_partial |= any(_remaining_workers(plan, events)) or any(

@@ -51,6 +51,7 @@ from pawl.core.steps.applications import regression_blocker, wait_for_applicatio
 from pawl.core.steps.backup import refresh_snapshot
 from pawl.core.steps.executors import performs
 from pawl.core.steps.groups.replacement import settle_replacements
+from pawl.core.steps.groups.template import terraform_note
 from pawl.core.steps.pod_network import require_pod_network, take_baseline
 from pawl.core.steps.static_pods import pending_mirror_pods_note
 
@@ -409,6 +410,7 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
         "every component runs the planned version, and all temporary changes are reverted."
         f"{_late_nodes_note(ctx)}{''.join(f' {it}' for it in shrunken_pools(ctx.plan, ctx.state))}"
         f"{await pending_mirror_pods_note(ctx) if ctx.plan.is_rollback else ''}"
+        f"{await terraform_note(ctx)}"
     ) + await cleanup.remove_unneeded(ctx)
 
 

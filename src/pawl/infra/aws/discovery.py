@@ -19,6 +19,7 @@ from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.config import sanitize_cluster_name
 from pawl.infra.aws import groups
 from pawl.infra.aws.api import Aws
+from pawl.infra.cluster_tags import cluster_of, group_name
 
 MAX_INSTANCE_IDS = 50
 """Maximum number of IDs in one DescribeAutoScalingInstances request."""
@@ -38,7 +39,7 @@ class Discovery(msgspec.Struct, frozen=True):
 async def discover(
     connect: Callable[[str], Aws], nodes: Mapping[str, GroupRole], endpoint: str, port: int
 ) -> Discovery:
-    """Return the `groups`, `aws` and `load_balancer` sections. An AWS error becomes a note.
+    """Return `cluster`, `groups`, `aws` and `load_balancer`. An AWS error becomes a note.
 
     Args:
         connect: Returns a client for a region, or for the default region if given "".
@@ -81,7 +82,9 @@ async def _add_groups(aws: Aws, roles: Mapping[str, GroupRole], found: Discovery
             continue
         group = await groups.describe(aws, asg)
         is_kops |= KOPS_TAG in group.tags
-        name = sanitize_cluster_name(group.tags.get(KOPS_TAG) or asg)
+        name = sanitize_cluster_name(group.tags.get(KOPS_TAG) or group_name(group.tags, asg))
+        if cluster := cluster_of(group.tags):
+            found.sections["cluster"] = sanitize_cluster_name(cluster)
         name = f"{name[:58]}-{len(entries)}" if name in entries else name
         entries[name] = {"name": name, "role": role, "asg": asg}
         if role == "control-plane":
@@ -90,11 +93,8 @@ async def _add_groups(aws: Aws, roles: Mapping[str, GroupRole], found: Discovery
                 entries[name]["surge"] = False
     if entries:
         found.sections["groups"] = sorted(entries.values(), key=lambda entry: entry["role"])
-        page = "kops" if is_kops else "machine-groups"
-        found.notes.append(
-            "add a `publish` command to each group, and add any groups that have no nodes "
-            f"(docs/how-to/{page}.md)"
-        )
+    if is_kops:
+        found.notes.append("docs/how-to/kops.md has the `publish` command for kOps")
     return balancers
 
 

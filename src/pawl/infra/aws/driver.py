@@ -6,7 +6,7 @@ The driver stores nothing in AWS, because tools such as kOps delete unknown tags
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 
 import anyio
 
@@ -24,15 +24,12 @@ CONSISTENCY_SECONDS = 30
 INTERFERING_PROCESSES = ("AZRebalance", "AlarmNotification", "InstanceRefresh", "ScheduledActions")
 """Auto Scaling processes that could launch instances, or terminate them without a drain."""
 
-ProblemSource = Callable[[str], Awaitable[Sequence[GroupProblem]]]
-"""Returns the problems of the named Auto Scaling group that the AWS API does not show."""
-
 
 class AsgDriver:
     """Implements `GroupDriver` for one Auto Scaling group.
 
     Args:
-        publish: Runs the group's `publish` command for a version.
+        publish: Updates the group's template to a version.
         balancer: The target group or Classic Load Balancer that pawl registers API servers with, or
             "" if there is none.
     """
@@ -43,10 +40,9 @@ class AsgDriver:
         aws: Aws,
         publish: Callable[[str, Gate], Awaitable[None]],
         balancer: str = "",
-        problem_sources: Sequence[ProblemSource] = (),
     ) -> None:
         self._config, self._aws, self._publish = config, aws, publish
-        self._balancer, self._problem_sources = balancer, problem_sources
+        self._balancer = balancer
         self._name = {"AutoScalingGroupName": config.asg}
         self._cache = GroupCache()
         self._addresses: dict[str, str] = {}
@@ -145,7 +141,6 @@ class AsgDriver:
             self._lasting_problems = [
                 *problems.hook_problems(group, self._hooks),
                 *await problems.stack_problems(aws, group),
-                *[p for source in self._problem_sources for p in await source(group.name)],
             ]
         return Group(
             name=self._config.name,

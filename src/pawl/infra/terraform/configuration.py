@@ -48,10 +48,11 @@ class Block(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Module(msgspec.Struct, frozen=True, kw_only=True):
-    """The resource, data and module blocks of one Terraform module."""
+    """The resource, data, module and variable blocks of one Terraform module."""
 
     resources: tuple[Block, ...] = ()
     module_calls: dict[str, ModuleCall] = {}
+    variables: dict[str, dict[str, Any]] = {}
 
 
 class ModuleCall(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pawl.core.model.facts.groups import GroupProblem, Machine
 from pawl.infra.terraform import allowlist
 from pawl.infra.terraform.machines import attached_disks, digest, unique_id
-from pawl.infra.terraform.plan import DeclaredMachine, TerraformPlan, marked
+from pawl.infra.terraform.plan import DeclaredMachine, Resource, TerraformPlan, marked
 from pawl.infra.terraform.resource_types import LINKS, USER_DATA
 
 
@@ -55,6 +55,21 @@ def revision(plan: TerraformPlan, machine: DeclaredMachine) -> str:
     return digest({name: new.new_value(name) for name in block.expressions if name not in secret})
 
 
+def argument_digests(plan: TerraformPlan, machine: DeclaredMachine) -> dict[str, str]:
+    """Return a digest of each argument of a new machine, except for unknown and secret ones."""
+    new = plan.resource(machine.resource).change
+    omitted = {path[0] for path in marked(new.after_sensitive) + marked(new.after_unknown) if path}
+    names = plan.configuration.block(machine.resource).expressions.keys() - omitted
+    return {name: digest(new.new_value(name)) for name in sorted(names)}
+
+
+def can_stop(machine: Resource) -> bool:
+    """Return whether a machine is an EC2 instance that is neither a Spot Instance nor protected
+    from stops."""
+    obstacles = ("instance_lifecycle", "instance_market_options", "disable_api_stop")
+    return machine.type == "aws_instance" and not any(map(machine.change.old_value, obstacles))
+
+
 def detaches_while_running(plan: TerraformPlan) -> bool:
     """Return whether Terraform detaches a disk or an interface before it stops the machine."""
     return any(
@@ -70,10 +85,10 @@ def instance_refresh_problems(plan: TerraformPlan, asg: str) -> list[GroupProble
         GroupProblem(
             kind="rollout-on-publish",
             message=f"Terraform starts an instance refresh of {asg} when its template changes.",
-            remedy=f"Remove the `instance_refresh` block from {r.address}.",
+            remedy=f"Remove the `instance_refresh` block from {r.address}, or disable it with the "
+            "module's variable.",
         )
-        for r in plan.resource_changes
-        if r.type == "aws_autoscaling_group" and r.change.old_value("name") == asg
+        for r in plan.scaling_groups([asg])
         if r.change.new_value("instance_refresh")
     ]
 

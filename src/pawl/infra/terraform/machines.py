@@ -43,7 +43,7 @@ def with_machines(
     resources = [r for r in plan.resource_changes if r.mode == "managed" and not r.deposed]
     found: dict[str, DeclaredMachine] = {}
     for group in groups:
-        wanted = group.terraform.resource if group.terraform else ""
+        wanted = group.terraform.resource if group.terraform and not group.asg else ""
         members = [
             r
             for r in resources
@@ -51,10 +51,10 @@ def with_machines(
         ]
         for member in members:
             name = _name(group.name, member)
-            found[name] = _declare(plan, member, members, (group.role,), group.name)
+            found[name] = declare(plan, member, members, (group.role,), group.name)
     others = [r for r in resources if hosts and r.type in MACHINES and r.change.before]
     for resource in others:
-        machine = _declare(plan, resource, others, (), "")
+        machine = declare(plan, resource, others)
         for host in hosts:
             if host.address in (machine.address, *texts(resource.change.before)):
                 found[host.name] = replace(machine, roles=host.roles)
@@ -93,13 +93,14 @@ def _name(group: str, resource: Resource) -> str:
     return key if key.startswith(f"{group}-") else f"{group}-{key}"
 
 
-def _declare(
+def declare(
     plan: TerraformPlan,
     machine: Resource,
     peers: Sequence[Resource],
-    roles: tuple[str, ...],
-    group: str,
+    roles: tuple[str, ...] = (),
+    group: str = "",
 ) -> DeclaredMachine:
+    """Return a machine with its attachments. `peers` are all instances of its resource."""
     links = [r for r in plan.resource_changes if _is_link(plan, r, machine, peers)]
     own, linked = _state(machine), [_state(r) for r in links]
     by_id = {r.change.old_value("id"): r for r in plan.resource_changes if r.type not in LINKS}
@@ -116,7 +117,7 @@ def _declare(
         group=group,
         disks=tuple(sorted(disks.union(_values(linked, DISK_ATTRIBUTES)))),
         interfaces=tuple(interfaces[:1] or interface_ids),
-        links=tuple(r.address for r in links),
+        links=tuple(sorted(r.address for r in links)),
     )
 
 

@@ -6,7 +6,7 @@ format. Unknown fields are ignored. A value of the wrong type is reported as an 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 import msgspec
@@ -117,6 +117,40 @@ class Action(msgspec.Struct, frozen=True, kw_only=True):
     config_sensitive: Any = None
     lifecycle_action_trigger: dict[str, Any] = {}
 
+    @property
+    def trigger(self) -> str:
+        """Return the address of the resource whose change invokes the action."""
+        return str(self.lifecycle_action_trigger.get("triggering_resource_address", ""))
+
+
+class StateResource(msgspec.Struct, frozen=True):
+    """A resource in the state. `depends_on` includes indirect dependencies, without keys."""
+
+    address: str
+    depends_on: tuple[str, ...] = ()
+
+
+class StateModule(msgspec.Struct, frozen=True):
+    """A module instance in the state."""
+
+    resources: tuple[StateResource, ...] = ()
+    child_modules: tuple[StateModule, ...] = ()
+
+    def all_resources(self) -> list[StateResource]:
+        return [*self.resources, *(r for m in self.child_modules for r in m.all_resources())]
+
+
+class _StateValues(msgspec.Struct, frozen=True):
+    root_module: StateModule = StateModule()
+
+
+class _State(msgspec.Struct, frozen=True):
+    values: _StateValues = _StateValues()
+
+
+class _Variable(msgspec.Struct, frozen=True):
+    value: Any = None
+
 
 class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
     """A Terraform plan. OpenTofu and older Terraform versions do not report `complete`.
@@ -130,6 +164,8 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
     action_invocations: tuple[Action, ...] = ()
     output_changes: dict[str, Change] = {}
     configuration: Configuration = Configuration()
+    variables: dict[str, _Variable] = {}
+    prior_state: _State = _State()
     errored: bool = False
     complete: bool = True
     machines: dict[str, DeclaredMachine] = {}
@@ -139,6 +175,11 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
     def changes(self) -> tuple[Resource, ...]:
         """Return the resources that the plan changes."""
         return tuple(r for r in self.resource_changes if not r.change.is_noop or r.deposed)
+
+    def scaling_groups(self, names: Collection[str]) -> list[Resource]:
+        """Return the resources of the existing Auto Scaling groups with these names."""
+        groups = (r for r in self.resource_changes if r.type == "aws_autoscaling_group")
+        return [r for r in groups if r.change.old_value("name") in names]
 
     def resource(self, address: str) -> Resource:
         """Return the resource at an address, or an empty one if the plan does not contain it."""

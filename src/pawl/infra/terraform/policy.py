@@ -16,6 +16,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from pawl.core.model.endpoints import is_ip
+from pawl.core.model.plural import abbreviate
 from pawl.infra.terraform import allowlist, replacement
 from pawl.infra.terraform.configuration import block_address
 from pawl.infra.terraform.machines import digest
@@ -23,6 +24,7 @@ from pawl.infra.terraform.plan import (
     Change,
     Resource,
     TerraformPlan,
+    leaves,
     marked,
     texts,
 )
@@ -74,15 +76,29 @@ def apply_blockers(plan: TerraformPlan, *, before_rollout: bool = False) -> tupl
 def publish_blockers(plan: TerraformPlan, other_asgs: Sequence[str]) -> tuple[str, ...]:
     """Return the reasons why a plan that publishes a group's template must not be applied. The plan
     may be targeted. `other_asgs` names the Auto Scaling groups whose templates must not change."""
-    changed = {r.change.old_value("id") for r in plan.changes if r.type == "aws_launch_template"}
     early = [
-        f"the template of {r.address} would change too. Limit the command with `-target`"
-        for r in plan.resource_changes
-        if r.type == "aws_autoscaling_group" and r.change.old_value("name") in other_asgs
-        if not changed.isdisjoint(texts(r.change.before))
-        or {"launch_template", "launch_configuration"} & {*_changed_attributes(r.change)}
+        f"the template of {r.address} would change too. Give each role its own launch template "
+        "resource"
+        for r in plan.scaling_groups(other_asgs)
+        if changes_template(plan, r)
     ]
+    replaced = {r.address for r in rollout_changes(plan)}
+    if names := [name for name, m in plan.machines.items() if m.resource in replaced]:
+        return (
+            f"the group depends on {abbreviate(names)}, which Terraform would replace or restart. "
+            "Include their group in the plan, or remove the dependency",
+        )
     return (*apply_blockers(replace(plan, complete=True)), *early)
+
+
+def changes_template(plan: TerraformPlan, group: Resource) -> bool:
+    """Return whether a plan changes the template of an Auto Scaling group's new instances."""
+    changed = {r.change.old_value("id") for r in plan.changes if r.type == "aws_launch_template"}
+    versions = [v for path, v in leaves(group.change.before) if path[-1:] == ("version",)]
+    is_pinned = bool(versions) and all(str(version).isdecimal() for version in versions)
+    return not (is_pinned or changed.isdisjoint(texts(group.change.before))) or any(
+        {"launch_template", "launch_configuration"} & {*d.path} for d in group.change.differences()
+    )
 
 
 def rollout_changes(plan: TerraformPlan) -> list[Resource]:
@@ -96,13 +112,14 @@ def rollout_changes(plan: TerraformPlan) -> list[Resource]:
     ]
 
 
-def replacement_blockers(plan: TerraformPlan, name: str) -> tuple[str, ...]:
+def replacement_blockers(plan: TerraformPlan, name: str, *, stops: bool = True) -> tuple[str, ...]:
     """Return the reasons why a Terraform plan that replaces a machine must not be applied. The
     result is empty if the plan is allowed.
 
     Args:
         plan: The result of `terraform plan -replace=... -target=...`.
         name: The machine's key in `plan.machines`.
+        stops: Whether pawl shuts the old machine down before the apply.
     """
     if plan.errored:
         return tuple(_incomplete(plan))
@@ -118,8 +135,15 @@ def replacement_blockers(plan: TerraformPlan, name: str) -> tuple[str, ...]:
             plan,
             f"{new.address} would get an unknown or different {', '.join(unverified)}",
             f"{block_address(new.address)} arguments",
-            _planned_values(plan, new, unverified),
+            _planned_values(plan, new, [path.partition(".")[0] for path in unverified]),
         )
+    if new.change.actions == ("create", "delete") and not stops:
+        block = block_address(new.address)
+        reason = (
+            f"{block} has `create_before_destroy`, so Terraform would delete a running machine "
+            "long after pawl's last safety check. Remove that argument, or set `terraform.stop`"
+        )
+        found += _unless_acknowledged(plan, reason, f"{block} late-deletion", None)
     return tuple(dict.fromkeys([*found, *replacement.blockers(plan, name, new)]))
 
 
@@ -225,8 +249,7 @@ def _violations(
             yield f"{action.address} would be invoked on another machine during the replacement"
             continue
         arguments = None if marked(action.config_sensitive) else action.config_values
-        trigger = action.lifecycle_action_trigger.get("triggering_resource_address", "")
-        detail = [arguments, block_address(trigger)]
+        detail = [arguments, block_address(action.trigger)]
         yield from _unless_acknowledged(
             plan, f"{action.address} would be invoked", f"{action.address} invoke", detail
         )
@@ -289,7 +312,9 @@ def _describe(resource: Resource) -> str:
         return f"{resource.address} would be read during the apply and may have side effects"
     what = f"{resource.address} would be {_verb(change)}"
     if change.actions == ("update",):
-        return f"{what} ({', '.join(_changed_attributes(change))})"
+        names = _changed_attributes(change)
+        hint = ". If an autoscaler sets the size, add desired_capacity to `ignore_changes`"
+        return f"{what} ({', '.join(names)}){hint if 'desired_capacity' in names else ''}"
     if resource.type in LINKS and change.before and change.is_unknown(LINKS[resource.type][0]):
         end = LINKS[resource.type][0]
         others = [name for name in _changed_attributes(change) if name not in ("id", end)]

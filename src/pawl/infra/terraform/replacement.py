@@ -24,8 +24,17 @@ _PLACEMENT = (
 )  # fmt: skip
 """Attributes of a machine that its disk or its address depends on."""
 _FIREWALLS = ("firewall_ids", "security_groups", "vpc_security_group_ids")
-_BOOT_CONFIGURATION = (*USER_DATA, "triggers_replace")
-"""Attributes that often contain the checksum or version of a file that the same apply writes."""
+_HARMLESS = (
+    *LABELS, *USER_DATA, "triggers_replace", "metadata", "metadata_startup_script",
+    "root_block_device", "os_disk", "initialize_params", "iops", "throughput", "volume_size",
+    "volume_type", "ebs_optimized", "ami", "image", "image_id", "image_name", "source_image_id",
+    "instance_type", "machine_type", "server_type", "flavor_id", "flavor_name", "cpu_options",
+    "credit_specification", "capacity_reservation_specification", "placement_group", "tenancy",
+    "iam_instance_profile", "key_name", "key_pair", "ssh_keys", "description", "monitoring",
+    "metadata_options", "maintenance_options", "enclave_options", "hibernation",
+    "disable_api_stop", "disable_api_termination", "instance_initiated_shutdown_behavior",
+)  # fmt: skip
+"""Attributes and blocks that cannot affect a machine's data disk, address or firewall."""
 _DESCRIPTIVE = (*LABELS, "metadata")
 """Terraform attributes that can mention a disk or an IP address without attaching it to the
 machine."""
@@ -95,16 +104,20 @@ def is_available(
 
 
 def unverified_arguments(plan: TerraformPlan, new: Resource) -> list[str]:
-    """Return the Terraform arguments of a replacement machine that are unknown until the apply, or
-    that change its firewall rules."""
+    """Return the paths of a replacement machine's arguments that are unknown until the apply and
+    not harmless, or that change its firewall rules."""
     block, change = plan.configuration.block(new.address), new.change
-    unknown = {str(p[0]) for p in marked(change.after_unknown) if block.may_be_unknown(p)}
+    unknown = {
+        ".".join(map(str, path))
+        for path in marked(change.after_unknown)
+        if block.may_be_unknown(path) and set(path).isdisjoint(_HARMLESS)
+    }
     firewalls = {
         name
         for name in _FIREWALLS
         if change.old_value(name) and change.new_value(name) not in (None, change.old_value(name))
     }
-    return sorted((unknown - {*LABELS, *_BOOT_CONFIGURATION}) | firewalls)
+    return sorted(unknown | firewalls)
 
 
 def blockers(plan: TerraformPlan, name: str, new: Resource) -> Iterator[str]:

@@ -24,8 +24,8 @@ from pawl.infra.terraform.plan import TerraformPlan, parse_plan
 INHERITED_ENVIRONMENT = (
     "PATH", "HOME", "USER", "LOGNAME", "TMPDIR", "SSL_CERT_*", "*_PROXY", "*_proxy",
     "TF_CLI_CONFIG_FILE", "TF_DATA_DIR", "TF_PLUGIN_CACHE_DIR", "TF_TOKEN_*", "TF_VAR_*",
-    "TF_WORKSPACE", "TF_HTTP_*", "TF_ENCRYPTION", "PG*", "CONSUL_*", "KUBE_*",
-    "SSH_AUTH_SOCK", "GIT_SSH*", "GIT_CONFIG_*",
+    "TF_WORKSPACE", "TF_HTTP_*", "TF_ENCRYPTION", "TF_REATTACH_PROVIDERS",
+    "PG*", "CONSUL_*", "KUBE_*", "SSH_AUTH_SOCK", "GIT_SSH*", "GIT_CONFIG_*",
     "AWS_*", "AZURE_*", "ARM_*", "GOOGLE_*", "CLOUDSDK_*", "OS_*", "HCLOUD_*", "DIGITALOCEAN_*",
     "PM_*", "PROXMOX_*", "VSPHERE_*", "LIBVIRT_*",
 )  # fmt: skip
@@ -67,7 +67,7 @@ class Terraform:
         self.directory = Path(config.directory)
         self._var_files = tuple(f"-var-file={f}" for f in config.var_files)
         names = (*INHERITED_ENVIRONMENT, *config.environment)
-        self._environment = {
+        self.environment = {
             **{k: v for k, v in environment.items() if any(fnmatchcase(k, n) for n in names)},
             **FIXED_ENVIRONMENT,
         }
@@ -97,7 +97,7 @@ class Terraform:
         Versioned modules that Terraform downloaded are not included.
         """
         root = self.directory.resolve()
-        data = root / self._environment.get("TF_DATA_DIR", ".terraform")
+        data = root / self.environment.get("TF_DATA_DIR", ".terraform")
         try:
             found = json.loads((data / "modules" / "modules.json").read_text("utf-8"))
         except FileNotFoundError:
@@ -107,6 +107,10 @@ class Terraform:
         return tuple(
             sorted(p for p in directories if not any(p.is_relative_to(o) for o in excluded))
         )
+
+    async def pull_state(self) -> str:
+        """Return the state as JSON, including its secrets. This starts no provider."""
+        return await self._run("state", "pull")
 
     async def plan(self, *arguments: str, save: bool = True) -> TerraformPlan:
         """Run `terraform plan` with additional arguments.
@@ -171,9 +175,9 @@ class Terraform:
         flags = ("-input=false", "-no-color", f"-lock-timeout={seconds}s")
         argv, file = (*self._command, "apply", *flags), str(self._plan_file)
         saved, self._saved = self._saved, None  # Terraform needs the file even if pawl exits
-        code = await self.applies.run((*argv, file), self._environment)
+        code = await self.applies.run((*argv, file), self.environment)
         if code and _VARIABLE_MISMATCH in self.applies.log.read_text("utf-8", "replace"):
-            code = await self.applies.run((*argv, *self._variables, file), self._environment)
+            code = await self.applies.run((*argv, *self._variables, file), self.environment)
         self._saved = saved
         self.discard()
         if code:
@@ -202,7 +206,7 @@ class Terraform:
         """Run a Terraform command that does not change infrastructure and return its stdout."""
         argv = (*self._command, *arguments)
         try:
-            result = await capture(argv, self._environment, grace=self._grace)
+            result = await capture(argv, self.environment, grace=self._grace)
         except OSError as error:
             raise Unreachable(
                 f"cannot start {self._command[0]} ({error.strerror}): install it, or set its path "

@@ -8,59 +8,103 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 
 from msgspec.structs import replace
 
-from pawl.core.model.errors import StepFailed
+from pawl.core.model.errors import PawlError, StepFailed, Temporary
 from pawl.core.model.facts.groups import Group, GroupProblem
-from pawl.core.model.settings.groups import GroupConfig, TerraformGroupConfig
+from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.ports.groups import Gate, LeaseCheck
+from pawl.infra.aws.api import Aws
+from pawl.infra.aws.instances import instance_state, stop_instance
 from pawl.infra.group_commands import GroupCommands
-from pawl.infra.terraform import groups, policy
+from pawl.infra.terraform import groups, policy, preview
 from pawl.infra.terraform.configuration import block_address
-from pawl.infra.terraform.machines import unique_id, with_machines
-from pawl.infra.terraform.plan import TerraformPlan
+from pawl.infra.terraform.machines import unique_id
+from pawl.infra.terraform.plan import DeclaredMachine, Resource, TerraformPlan
 from pawl.infra.terraform.resource_types import MACHINES
-from pawl.infra.terraform_cli.command import Terraform
+from pawl.infra.terraform.state import parse_state
+from pawl.infra.terraform_cli.observations import Observation, Observations
+from pawl.infra.terraform_cli.root_module import RootModule, Values, variable_flags, write_files
 
 
 class TerraformDriver:
-    """Implements `GroupDriver` with Terraform or OpenTofu.
+    """Implements `GroupDriver` with Terraform or OpenTofu. With `aws`, it can stop EC2 instances.
 
-    A plan takes seconds to minutes, so the group's state is cached until an apply finishes.
+    A plan takes seconds to minutes. Polls therefore run no command, and `fresh` plans again only if
+    the Terraform state or the configuration has changed.
     """
 
     def __init__(
         self,
         group: GroupConfig,
-        config: TerraformGroupConfig,
-        terraform: Terraform,
+        module: RootModule,
+        work_dir: Path,
         commands: GroupCommands,
+        aws: Aws | None = None,
     ) -> None:
-        self._group, self._config = group, config
-        self._terraform, self._commands = terraform, commands
+        assert group.terraform is not None
+        self._group, self._config, self._module = group, group.terraform, module
+        self._terraform, self._commands = module.terraform(work_dir), commands
+        self._aws = None if self._config.stop else aws
+        self._stored = Observations(work_dir)
         self._lock = asyncio.Lock()
-        self._cache: tuple[Group, TerraformPlan] | None = None
+        self._cache: Observation | None = None
+        self._cached_values: Values = {}
         self._last_apply: int | None = None
         self._retiring = ""
         """The ID of the machine that this driver's latest apply replaces."""
 
     async def describe(self, *, fresh: bool = False) -> Group:
-        group, whole = await self._observe(fresh=fresh)
-        old = group.machine(self._retiring)
-        if old and self._terraform.has_replaced(whole.machines[old.name].resource):
+        observed = await self._observe(fresh=fresh)
+        group, old = observed.group, observed.group.machine(self._retiring)
+        if old and self._terraform.has_replaced(observed.machines[old.name].resource):
             machines = (replace(m, terminating=True) if m is old else m for m in group.machines)
             group = replace(group, machines=tuple(machines))
-            self._cache = group, whole
+            self._cache = replace(observed, group=group)
         return group
 
-    async def asg_problems(self, asg: str) -> Sequence[GroupProblem]:
-        """Return the problems of an Auto Scaling group that the same root module declares."""
-        return groups.instance_refresh_problems((await self._observe(fresh=False))[1], asg)
+    async def preview(
+        self, values: Values, state: str, applied: Sequence[Resource]
+    ) -> tuple[Group, list[GroupProblem]]:
+        """Return the group as it would be with `values`, and the problems of replacing each of its
+        machines once the changes in `applied` have been made."""
+        observed, recreation = await self._read(values, state)
+        group, plan = observed.group, preview.without_changes(recreation, applied)
+        problems = [p for p in group.problems if p.kind == "unsafe-change"] or _unsafe(
+            [
+                blocker
+                for m in group.machines
+                for blocker in policy.replacement_blockers(
+                    preview.targeted(plan, plan.machines[m.name].targets),
+                    m.name,
+                    stops=group.can_stop,
+                )
+            ]
+        )
+        try:
+            if self._aws and group.can_stop and group.active:
+                await instance_state(self._aws, group.active[0].id)
+        except PawlError as error:
+            problems.append(
+                GroupProblem(
+                    kind="cannot-replace",
+                    message=f"pawl cannot stop the group's instances: {str(error).rstrip('.')}.",
+                    remedy="Check `aws.region` and the AWS credentials, or set `terraform.stop`.",
+                )
+            )
+        return group, problems
 
     async def publish(self, version: str, gate: Gate) -> None:
-        await self._commands.publish(version, gate)
-        await self._observe(fresh=True)
+        if self._group.publish:
+            await self._commands.publish(version, gate)
+            self._forget()
+        else:
+            edits = self._module.edits(self._group, version)
+            await gate()
+            write_files(edits)
+            self._module.selected[self._group.name] = version
 
     async def hold(self) -> None:
         return
@@ -75,39 +119,52 @@ class TerraformDriver:
         async with self._lock:
             await self._terraform.applies.wait()
             await self._commands.wait()
-            _, whole = await self._cached()
-            if name not in whole.machines:
+            observed = await self._cached(fresh=True)
+            if observed.group.named(name) is None:
                 raise StepFailed(f"{self._config.resource} no longer declares the machine {name}.")
+            if observed.is_settled and observed.group.machine(machine_id) is None:
+                return
             try:
-                await self._replace(whole, machine_id, name, gate)
+                await self._replace(observed, machine_id, name, gate)
             finally:
                 self._terraform.discard()
             await self._cached()
 
     async def stop(self, name: str, gate: Gate) -> None:
-        machine = (await self._observe(fresh=False))[1].machines[name]
+        machine = (await self._observe(fresh=False)).machines[name]
         await self._commands.wait()
-        await gate()
-        await self._commands.change(self._config.stop, id=machine.id, address=machine.address)
+        await self._stop(machine, gate)
 
     async def console_output(self, machine_id: str) -> str:
         return ""
 
-    async def _replace(self, whole: TerraformPlan, machine_id: str, name: str, gate: Gate) -> None:
+    @property
+    def _values(self) -> Values:
+        return self._group.variables_for(self._module.selected.get(self._group.name, ""))
+
+    async def _stop(self, machine: DeclaredMachine, gate: Gate) -> None:
+        if self._aws:
+            await stop_instance(self._aws, machine.id, gate, self._group.timeout)
+        else:
+            await gate()
+            await self._commands.change(self._config.stop, id=machine.id, address=machine.address)
+
+    async def _replace(self, observed: Observation, machine_id: str, name: str, gate: Gate) -> None:
         """Replace the machine, or complete its replacement. The saved plan decides which, because
         Terraform rejects it if the state changes before the apply."""
-        machine = whole.machines[name]
-        plan = await self._plan(whole, name, recreate=True, save=True)
+        machine = observed.machines[name]
+        plan = await self._save_plan(observed, name, recreate=True)
         for problem in groups.deposed_problems(plan):
             raise StepFailed(f"{problem.message} {problem.remedy} Then run `pawl run`.")
         old = plan.resource(machine.resource)
         is_old = old.change.before is not None and unique_id(old) == machine_id
+        stops = is_old and observed.group.can_stop
         if is_old or old.is_incomplete:
-            blockers = policy.replacement_blockers(plan, name)
+            blockers = policy.replacement_blockers(plan, name, stops=stops or not is_old)
         else:
-            plan = await self._plan(whole, name, recreate=False, save=True)
+            plan = await self._save_plan(observed, name, recreate=False)
             if not any(link.is_incomplete for link in map(plan.resource, machine.links)):
-                self._last_apply = None  # the replacement may have run on another workstation
+                self._forget()  # the replacement may have run on another workstation
                 return
             blockers = policy.completion_blockers(plan, name)
         if blockers:
@@ -115,44 +172,70 @@ class TerraformDriver:
                 f"Terraform's plan to replace {name} is not allowed, so nothing was applied: "
                 f"{'; '.join(blockers)}."
             )
-        await gate()
-        stops = is_old and bool(self._config.stop)
-        if stops:
-            await self._commands.change(
-                self._config.stop, id=old.change.old_value("id"), address=machine.address
-            )
+        planned = groups.argument_digests(plan, machine)
+        changed = [k for k, v in observed.arguments[name].items() if planned.get(k, v) != v]
+        if is_old and changed:  # A data source, such as the latest image, has a new result.
+            self._forget()
+            raise Temporary(f"The {changed[0]} of {name} has changed since the last plan.", 1.0)
+        await (
+            self._stop(replace(machine, id=old.change.old_value("id")), gate) if stops else gate()
+        )
         self._retiring = machine_id
         await self._terraform.apply(waits_for_lock=stops or not is_old)
+        if observed.is_settled:
+            await self._record_successor(observed, name)
 
-    async def _observe(self, *, fresh: bool) -> tuple[Group, TerraformPlan]:
+    async def _record_successor(self, before: Observation, name: str) -> None:
+        """Read the new machine from the state, so that no plan delays its verification."""
+        state = await self._terraform.pull_state()
+        plan = self._module.with_machines(parse_state(state))
+        new = {m.name: m for m in groups.machines(self._own(plan), plan)}
+        if name in new and {**plan.machines, name: None} == {**before.machines, name: None}:
+            machines = tuple(new[name] if m.name == name else m for m in before.group.machines)
+            group = replace(before.group, machines=machines)
+            self._cache = replace(before, group=group, machines=plan.machines)
+            self._last_apply = self._terraform.applies.finished_at()
+            self._stored.save(state, self._cache)
+
+    def _forget(self) -> None:
+        self._last_apply = None
+        self._stored.delete()
+        self._module.forget_plans()
+
+    async def _observe(self, *, fresh: bool) -> Observation:
         if self._cache is not None and self._lock.locked() and not fresh:
             return self._cache
         async with self._lock:
             return await self._cached(fresh=fresh)
 
-    async def _cached(self, *, fresh: bool = False) -> tuple[Group, TerraformPlan]:
-        last_apply = self._terraform.applies.finished_at()
-        if fresh or self._cache is None or last_apply not in (None, self._last_apply):
-            self._cache, self._last_apply = await self._read(), last_apply
+    async def _cached(self, *, fresh: bool = False) -> Observation:
+        last_apply, values = self._terraform.applies.finished_at(), self._values
+        is_stale = last_apply not in (None, self._last_apply) or values != self._cached_values
+        if fresh or is_stale or self._cache is None:
+            if self._cache and not self._cache.is_settled:
+                self._module.forget_plans()
+            state = await self._terraform.pull_state()
+            stored = self._stored.load(state, self._module.fingerprint(values))
+            self._cache = stored or (await self._read(values, state))[0]
+            self._last_apply, self._cached_values = last_apply, values
         return self._cache
 
-    async def _read(self) -> tuple[Group, TerraformPlan]:
-        whole = with_machines(await self._terraform.plan(save=False), [self._group])
-        self._require_machines(whole)
-        first = min(whole.machines)
-        trial = recreation = await self._plan(whole, first, recreate=True, save=False)
-        if any(not m.outdated and m.name != first for m in groups.machines(whole, trial)):
-            recreation = await self._plan(whole, *whole.machines, recreate=True, save=False)
-        blockers = policy.replacement_blockers(trial, first) or policy.data_loss_blockers(whole)
-        problems = [
-            GroupProblem(
-                kind="unsafe-change",
-                message=f"Terraform cannot safely replace a single machine: {blocker}.",
-                remedy="See docs/how-to/terraform.md for the changes that pawl applies.",
-            )
-            for blocker in blockers
-        ]
-        if not self._config.stop and groups.detaches_while_running(whole):
+    async def _read(self, values: Values, state: str) -> tuple[Observation, TerraformPlan]:
+        """Observe the group. Also return a plan that replaces all of its machines."""
+        inputs = self._module.fingerprint(values)
+        whole = recreation = await self._module.plan(values, state)
+        own = self._own(whole)
+        self._require_machines(own)
+        machines = list(own.machines.values())
+        resources = [whole.resource(m.resource) for m in machines]
+        targets = [target for m in machines for target in m.targets]
+        if any("create" not in r.change.actions for r in resources):
+            plan = await self._module.plan(values, state, *_flags(machines, recreate=True))
+            recreation = replace(plan, machines=whole.machines)
+        can_stop = bool(self._config.stop or (self._aws and all(map(groups.can_stop, resources))))
+        problems = [*groups.deposed_problems(own), *_unsafe(policy.data_loss_blockers(own))]
+        is_settled = not problems and not any(whole.resource(t).is_incomplete for t in targets)
+        if not can_stop and groups.detaches_while_running(own):
             problems.append(
                 GroupProblem(
                     kind="abrupt-stop",
@@ -160,25 +243,36 @@ class TerraformDriver:
                     remedy="Set the group's `terraform.stop` to a command that shuts it down.",
                 )
             )
-        group = Group(
-            name=self._group.name,
-            role=self._group.role,
-            size=len(whole.machines),
-            machines=tuple(groups.machines(whole, recreation)),
-            revision=groups.revision(trial, whole.machines[first]),
-            can_stop=bool(self._config.stop),
-            problems=(*groups.deposed_problems(whole), *problems),
+        first = own.machines[min(own.machines)]
+        observed = Observation(
+            group=Group(
+                name=self._group.name,
+                role=self._group.role,
+                size=len(machines),
+                machines=tuple(groups.machines(own, recreation)),
+                revision=groups.revision(preview.targeted(recreation, first.targets), first),
+                can_stop=can_stop,
+                problems=tuple(problems),
+            ),
+            inputs=inputs,
+            machines=whole.machines,
+            arguments={n: groups.argument_digests(recreation, m) for n, m in own.machines.items()},
+            is_settled=is_settled,
         )
-        return group, whole
+        self._stored.save(state, observed)
+        return observed, recreation
 
-    async def _plan(
-        self, whole: TerraformPlan, *names: str, recreate: bool, save: bool
+    def _own(self, plan: TerraformPlan) -> TerraformPlan:
+        """Return the plan with only this group's machines."""
+        own = {name: m for name, m in plan.machines.items() if m.group == self._group.name}
+        return replace(plan, machines=own)
+
+    async def _save_plan(
+        self, observed: Observation, name: str, *, recreate: bool
     ) -> TerraformPlan:
-        """Plan the changes to the named machines, their attachments and their dependencies."""
-        machines = [whole.machines[name] for name in names]
-        flags = [f"-target={address}" for m in machines for address in m.targets]
-        flags += [f"-replace={m.resource}" for m in machines if recreate]
-        return replace(await self._terraform.plan(*flags, save=save), machines=whole.machines)
+        flags = _flags([observed.machines[name]], recreate=recreate)
+        plan = await self._terraform.plan(*variable_flags(self._values), *flags)
+        return replace(plan, machines=observed.machines)
 
     def _require_machines(self, plan: TerraformPlan) -> None:
         directory = self._config.directory
@@ -192,3 +286,19 @@ class TerraformDriver:
                 f"{directory} has no resource {self._config.resource}: set `terraform.resource` to "
                 f"{' or '.join(sorted(known)) or 'an address from `terraform state list`'}"
             )
+
+
+def _flags(machines: Sequence[DeclaredMachine], *, recreate: bool) -> list[str]:
+    """Return the options that plan some machines, their attachments and their dependencies."""
+    targets = [f"-target={address}" for m in machines for address in m.targets]
+    return targets + [f"-replace={m.resource}" for m in machines if recreate]
+
+
+def _unsafe(blockers: Sequence[str]) -> list[GroupProblem]:
+    problem = GroupProblem(
+        kind="unsafe-change",
+        message=f"Terraform cannot safely replace a single machine: {preview.summarize(blockers)}.",
+        remedy="Change the module (docs/how-to/terraform.md), or list the machines under `hosts` "
+        "to upgrade them in place.",
+    )
+    return [problem] if blockers else []

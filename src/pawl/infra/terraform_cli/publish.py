@@ -1,4 +1,4 @@
-"""Apply the Terraform policy to a `publish` command that is a `terraform apply`.
+"""Publish the template of an Auto Scaling group that Terraform manages.
 
 A targeted apply also changes everything that its target depends on, which can include etcd's
 machines. pawl therefore saves the plan, checks it, and applies exactly that plan.
@@ -6,64 +6,49 @@ machines. pawl therefore saves the plan, checks it, and applies exactly that pla
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Sequence
 from pathlib import Path
 
-import anyio
-
 from pawl.core.model.errors import StepFailed
-from pawl.core.model.settings.add_ons import with_version
-from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.groups import GroupConfig
-from pawl.core.model.settings.terraform import TerraformConfig, parse_apply
 from pawl.core.ports.groups import Gate
-from pawl.infra.group_commands import GroupCommands
-from pawl.infra.terraform import policy
-from pawl.infra.terraform.machines import with_machines
-from pawl.infra.terraform_cli.command import Terraform
+from pawl.infra.terraform import policy, preview
+from pawl.infra.terraform_cli.root_module import RootModule, variable_flags, write_files
 
 
-class CheckedCommands(GroupCommands):
-    """Runs a group's commands, and checks the plan first if `publish` is a Terraform apply."""
+async def publish_asg(
+    module: RootModule,
+    group: GroupConfig,
+    all_groups: Sequence[GroupConfig],
+    work_dir: Path,
+    version: str,
+    gate: Gate,
+) -> None:
+    """Store the version, and apply the group's resource. Raise `StepFailed` if the policy rejects
+    the Terraform plan."""
+    assert group.terraform is not None
+    terraform = module.terraform(work_dir)
+    flags = variable_flags(group.variables_for(version))
+    try:
+        await terraform.applies.wait()
+        plan = await terraform.plan(f"-target={group.terraform.resource}", *flags)
+        if error := preview.setting_error(plan, group.asg, group.terraform) or preview.summarize(
+            policy.publish_blockers(module.with_machines(plan), other_asgs(group, all_groups))
+        ):
+            raise StepFailed(
+                f"Terraform's plan to publish the template of group {group.name} is not allowed, "
+                f"so nothing was applied: {error}. See docs/how-to/terraform.md, then run "
+                "`pawl run`."
+            )
+        edits = module.edits(group, version)
+        await gate()
+        write_files(edits)
+        if plan.changes:
+            await terraform.apply(waits_for_lock=False)
+    finally:
+        terraform.discard()
 
-    def __init__(
-        self,
-        group: GroupConfig,
-        directory: Path,
-        work_dir: Path,
-        environment: Mapping[str, str],
-        config: Config,
-    ) -> None:
-        super().__init__(group, directory, work_dir, environment)
-        self._work_dir, self._config = work_dir / "publish", config
 
-    async def publish(self, version: str, gate: Gate) -> None:
-        config, argv = self._config, with_version(self._group.publish, version)
-        if (parsed := parse_apply(argv)) is None:
-            await super().publish(version, gate)
-            return
-        root, options = (self._directory / parsed[0]).resolve(), parsed[1]
-        modules = filter(None, (config.gitops.terraform, *(g.terraform for g in config.groups)))
-        settings = TerraformConfig(
-            directory=str(root),
-            command=(str(self._directory / argv[0]) if "/" in argv[0] else argv[0],),
-            environment=("*",),
-            acknowledged=tuple(entry for module in modules for entry in module.acknowledged),
-        )
-        terraform = Terraform(settings, self._work_dir, self._environment)
-        groups = [g for g in config.groups if g.terraform and Path(g.terraform.directory) == root]
-        others = [g.asg for g in config.groups if g.asg and g.role != self._group.role]
-        try:
-            with self._errors_as(StepFailed, argv), anyio.fail_after(self._group.timeout):
-                await terraform.applies.wait()
-                plan = with_machines(await terraform.plan(*options), groups, config.hosts)
-                if blockers := policy.publish_blockers(plan, others):
-                    raise StepFailed(
-                        f"Terraform's plan to publish the template of group {self._group.name} is "
-                        f"not allowed, so nothing was applied: {'; '.join(blockers)}. See "
-                        "docs/how-to/terraform.md, then run `pawl run`."
-                    )
-                await gate()
-                await terraform.apply(waits_for_lock=False)
-        finally:
-            terraform.discard()
+def other_asgs(group: GroupConfig, all_groups: Sequence[GroupConfig]) -> list[str]:
+    """Return the Auto Scaling groups whose templates must not change together with this group's."""
+    return [g.asg for g in all_groups if g.asg and g.role != group.role]

@@ -87,12 +87,6 @@ def test_drain_hook_on_the_host_is_refused() -> None:
     assert blocking(state, PATCH, replace(config(state), hooks=(hook,))) == {"G016": True}
 
 
-def test_wrapped_terraform_apply_is_announced() -> None:
-    conf = config(WORKERS)
-    group = replace(conf.groups[0], publish=("env", "AWS_PROFILE=prod", "terraform", "apply"))
-    assert blocking(WORKERS, PATCH, replace(conf, groups=(group,))) == {"G020": False}
-
-
 @pytest.mark.parametrize(
     ("endpoint", "is_blocked"),
     [("192.0.2.9", False), ("192.0.2.1", True), ("127.0.0.1", True), ("etcd.example", True)],

@@ -56,9 +56,7 @@ def test_write_access_is_scoped_to_one_cluster() -> None:
     """A name prefix is not enough: `shop-*` also matches the groups of the cluster `shop-prod`."""
     for statement in json.loads((ROOT / "deploy/aws/iam/run.json").read_text())["Statement"]:
         if isinstance(statement["Resource"], list):
-            assert all(
-                r.endswith(("/CLUSTER-api", "/CLUSTER-api/*")) for r in statement["Resource"]
-            )
+            assert all(r.endswith(("/BALANCER", "/BALANCER/*")) for r in statement["Resource"])
         else:
             scope = statement["Condition"]["StringEquals"]
             assert scope == {"aws:ResourceTag/kubernetes.io/cluster/CLUSTER": "owned"}

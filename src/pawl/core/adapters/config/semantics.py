@@ -289,18 +289,24 @@ def _group_problems(groups: list[Any]) -> Iterator[str]:
                 yield f"{at}.name: is invalid; use up to 63 letters, digits, `.`, `_` and `-`"
             if any(group.name == other.name for other in earlier):
                 yield f"{at}.name: `{group.name}` is used twice; give each group its own name"
-            drivers = (group.asg, group.terraform, group.command)
-            if sum(map(bool, drivers)) != 1:
-                yield f"{at}: set exactly one of `asg`, `terraform` and `command`"
-            elif any(drivers == (g.asg, g.terraform, g.command) for g in earlier):
+            if bool(group.asg or group.terraform) == bool(group.command):
+                yield f"{at}: set `asg`, `terraform`, both of them, or only `command`"
+            elif _machines_of(group) in map(_machines_of, earlier):
                 yield f"{at}.{group.driver}: another group has the same machines; remove one"
             earlier.append(group)
             yield from _terraform_problems(at, each)
             yield from _group_command_problems(at, group)
 
 
+def _machines_of(group: GroupConfig) -> object:
+    terraform = group.terraform
+    return group.asg or group.command or (terraform and (terraform.root, terraform.resource))
+
+
 def _group_command_problems(at: str, group: GroupConfig) -> Iterator[str]:
     required = [("publish", group.publish, VERSION)] if group.publish else []
+    if group.terraform and VERSION not in group.terraform.value:
+        yield f'{at}.terraform.value: does not contain "{VERSION}"; use a format such as v{VERSION}'
     if commands := group.command:
         if not commands.list:
             yield f"{at}.command.list: is empty; set it to a command that prints the machines"

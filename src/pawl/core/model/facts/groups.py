@@ -14,8 +14,13 @@ ProblemKind = Literal[
     "rollout-on-publish",
     "cannot-replace",
     "unsafe-change",
+    "unsafe-publish",
+    "unchanged-template",
+    "unchecked-apply",
     "abrupt-stop",
     "interference",
+    "unchecked-command",
+    "unapplied-change",
 ]
 """The kinds of problem that a driver can detect. Each has a finding code.
 
@@ -24,10 +29,15 @@ Blockers:
     rollout-on-publish: A template change would start such a rollout.
     cannot-replace: The group cannot launch or delete machines.
     unsafe-change: Replacing one machine would also destroy a disk or change another machine.
+    unsafe-publish: The Terraform plan that publishes the template fails or violates the policy.
+    unchanged-template: Publishing the new version would not change the template.
+    unchecked-apply: The `publish` command may run Terraform without the policy.
 
 Warnings:
     abrupt-stop: A disk or network interface is detached while the machine is running.
     interference: Something else acts on the machines, such as a lifecycle hook or a warm pool.
+    unchecked-command: The `publish` command runs another tool.
+    unapplied-change: The new version also changes Terraform resources outside the groups.
 """
 
 

@@ -17,7 +17,7 @@ class GitopsConfig(Section, frozen=True, kw_only=True):
     `kubernetes_version` and `etcd_version`, or `kubernetes` and `etcd`, and ignores the rest."""
     terraform: TerraformConfig | None = None
     """The root module to check for each pull request and to apply after each merge. Defaults to the
-    module of the first group with the `terraform` driver."""
+    module of the first group with `terraform` settings."""
     soak: Seconds = 0.0
     """Time that a version must run in this cluster before it is promoted to the next
     environment."""

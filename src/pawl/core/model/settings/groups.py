@@ -5,19 +5,27 @@ from __future__ import annotations
 from typing import Literal
 
 from pawl.core.model.facts.groups import GroupRole
+from pawl.core.model.settings.add_ons import VERSION
 from pawl.core.model.settings.section import Seconds, Section
 from pawl.core.model.settings.terraform import TerraformConfig
 
 
 class TerraformGroupConfig(TerraformConfig, frozen=True, kw_only=True):
-    """Machines that are instances of one Terraform or OpenTofu resource. See
-    docs/how-to/terraform.md."""
+    """The Terraform or OpenTofu resource that declares a group. `pawl init --terraform` writes
+    these settings. See docs/how-to/terraform.md."""
 
     resource: str
-    """Address of the resource without an index, such as `module.etcd.aws_instance.etcd`."""
+    """Address of the machines' resource without an index, such as `module.etcd.aws_instance.etcd`.
+    With `asg`, the full address of the `aws_autoscaling_group`."""
+    variable: str = ""
+    """Input variable of the root module that sets the group's Kubernetes or etcd version. pawl
+    updates it in your variables file. Without it, change the version in your code yourself."""
+    value: str = VERSION
+    """Format of that variable's value, such as `v{version}`."""
     stop: tuple[str, ...] = ()
     """Command that shuts down the machine `{id}` at `{address}` and waits until it is off. It runs
-    before Terraform detaches the machine's disk and network interface."""
+    before Terraform detaches the machine's disk and network interface. Without it, pawl stops an
+    `aws_instance` through the AWS API."""
 
 
 class CommandGroupConfig(Section, frozen=True, kw_only=True):
@@ -35,7 +43,7 @@ class CommandGroupConfig(Section, frozen=True, kw_only=True):
 
 class GroupConfig(Section, frozen=True, kw_only=True):
     """A group of machines that are created from one template. pawl upgrades the group by replacing
-    its machines. Set exactly one of `asg`, `terraform` and `command`. See
+    its machines. Set `asg`, `terraform`, both of them, or `command`. See
     docs/how-to/machine-groups.md."""
 
     name: str
@@ -49,7 +57,8 @@ class GroupConfig(Section, frozen=True, kw_only=True):
     publish: tuple[str, ...] = ()
     """Command that updates the template to the Kubernetes or etcd version `{version}`. It runs
     locally in the directory of pawl.yaml, without a shell. It must be idempotent and must not
-    replace machines. Without it, the run waits until you have updated the template."""
+    replace machines. Use it for tools other than Terraform. Without it or `terraform`, the run
+    waits until you have updated the template."""
     surge: bool = True
     """Add each new machine before deleting the old one, if the driver can. Set this to false if a
     new machine takes over the old machine's disk, as in a kOps control plane."""
@@ -59,3 +68,23 @@ class GroupConfig(Section, frozen=True, kw_only=True):
     @property
     def driver(self) -> Literal["asg", "terraform", "command"]:
         return "asg" if self.asg else "terraform" if self.terraform else "command"
+
+    @property
+    def version_variable(self) -> str:
+        """Return the Terraform variable that pawl sets for this group, or ""."""
+        return self.terraform.variable if self.terraform and not self.publish else ""
+
+    def variables_for(self, version: str) -> dict[str, str]:
+        """Return the Terraform variables that select a version. The version "" sets none."""
+        if not (self.terraform and self.version_variable and version):
+            return {}
+        return {self.version_variable: self.terraform.value.replace(VERSION, version)}
+
+    @property
+    def publish_command(self) -> tuple[str, ...]:
+        """Return `publish`, or the equivalent of pawl's own Terraform applies, which a plan
+        records for approval. The result is empty if the operator updates the template."""
+        if self.publish or not (self.terraform and (self.asg or self.version_variable)):
+            return self.publish
+        variables = (f"-var={name}={value}" for name, value in self.variables_for(VERSION).items())
+        return ("terraform", "apply", f"-target={self.terraform.resource}", *variables)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from pawl.core.model.settings.section import LocalPath, Section
 
 
@@ -23,14 +21,12 @@ class TerraformConfig(Section, frozen=True, kw_only=True):
     """Changes that you have reviewed and that pawl would otherwise refuse to apply. Copy each entry
     from the refusal."""
 
-
-def parse_apply(argv: Sequence[str]) -> tuple[str, list[str]] | None:
-    """Return the `-chdir` directory and the planning options of a `terraform apply` or `tofu apply`
-    command. Return None for any other command."""
-    if len(argv) < 2 or argv[0].rpartition("/")[2] not in ("terraform", "tofu"):
-        return None
-    words = list(argv[1:])
-    directory = words.pop(0).removeprefix("-chdir=") if words[0].startswith("-chdir=") else "."
-    if words[:1] != ["apply"]:
-        return None
-    return directory, [w for w in words[1:] if w.lstrip("-").partition("=")[0] != "auto-approve"]
+    @property
+    def root(self) -> TerraformConfig:
+        """Return only the settings that select the root module and its state."""
+        return TerraformConfig(
+            directory=self.directory,
+            command=self.command,
+            var_files=self.var_files,
+            environment=self.environment,
+        )

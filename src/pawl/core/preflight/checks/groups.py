@@ -6,10 +6,9 @@ from collections.abc import Iterator
 
 from pawl.core.model.conditions import Unknown, Violated
 from pawl.core.model.facts import flags, machines
-from pawl.core.model.facts.groups import Group, ProblemKind
+from pawl.core.model.facts.groups import Group, GroupProblem, ProblemKind
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
-from pawl.core.model.settings.terraform import parse_apply
 from pawl.core.model.version import Minor
 from pawl.core.preflight import quorum, skew
 from pawl.core.preflight.checks.facts import Facts, check
@@ -22,7 +21,15 @@ _PROBLEM_CODES: dict[ProblemKind, str] = {
     "unsafe-change": "G004",
     "abrupt-stop": "G005",
     "interference": "G006",
+    "unchecked-command": "G020",
+    "unsafe-publish": "G030",
+    "unchanged-template": "G031",
+    "unchecked-apply": "G032",
+    "unapplied-change": "G033",
 }
+_WARNINGS = ("abrupt-stop", "interference", "unchecked-command", "unapplied-change")
+_ALWAYS_REPORTED = ("rollout-active", "unsafe-publish", "unchecked-apply")
+"""The problems that also matter for a group without machines to replace."""
 _IN_PLACE = "list the machines under `hosts` to upgrade them in place"
 
 
@@ -44,17 +51,25 @@ def _is_minor_upgrade(facts: Facts) -> bool:
     G004="a replacement would change more than one machine",
     G005="a machine loses its disk or network while it runs",
     G006="other automation acts on a group's machines",
+    G020="pawl cannot check what a publish command changes",
+    G030="Terraform cannot safely publish a template",
+    G031="the new version does not change a template",
+    G032="a publish command may run Terraform without checks",
+    G033="the new version changes other Terraform resources",
 )
 def driver_problems(facts: Facts) -> Iterator[Finding]:
     """Report the problems of the groups to replace, and a rollout in any group."""
     replaced = {g.name for g in facts.replaced_groups()}
     for group in facts.state.groups:
         for p in group.problems:
-            if group.name in replaced or p.kind == "rollout-active":
-                warn = p.kind in ("abrupt-stop", "interference")
-                yield finding(
-                    _PROBLEM_CODES[p.kind], _subject(group), p.message, p.remedy, warn=warn
-                )
+            if group.name in replaced or p.kind in _ALWAYS_REPORTED:
+                yield problem_finding(group.name, p)
+
+
+def problem_finding(group: str, problem: GroupProblem) -> Finding:
+    """Return the finding for a problem of the named group."""
+    code, warn = _PROBLEM_CODES[problem.kind], problem.kind in _WARNINGS
+    return finding(code, Subject("group", group), problem.message, problem.remedy, warn=warn)
 
 
 @check(G007="a group's machines cannot be replaced in this cluster")
@@ -146,7 +161,7 @@ def control_plane(facts: Facts) -> Iterator[Finding]:
 )
 def templates(facts: Facts) -> Iterator[Finding]:
     replaced = {g.name for g in facts.replaced_groups()}
-    manual = {g.name for g in facts.config.groups if not g.publish}
+    manual = {g.name for g in facts.config.groups if not g.publish_command}
     for group in facts.state.groups:
         outdated = sum(m.outdated for m in group.active)
         if outdated and group.name not in replaced:
@@ -164,7 +179,7 @@ def templates(facts: Facts) -> Iterator[Finding]:
                 _subject(group),
                 "has a changed template. If it contains the new version, the group can launch a "
                 "machine that is too new before pawl reaches this group.",
-                "Keep the running version in the template, and let `publish` change it.",
+                "Keep the running version in the template, and let pawl change it.",
                 warn=True,
             )
         elif not outdated and group.name in replaced & manual:
@@ -172,23 +187,8 @@ def templates(facts: Facts) -> Iterator[Finding]:
                 "G013",
                 _subject(group),
                 "has no publish command, so the run pauses until you update its template.",
-                "Set `publish` for an unattended run. Do not update the template in advance.",
-                warn=True,
-            )
-
-
-@check(G020="pawl cannot check what a publish command changes")
-def unchecked_publish(facts: Facts) -> Iterator[Finding]:
-    commands = {g.name: g.publish for g in facts.config.groups}
-    for group in facts.replaced_groups():
-        if (command := commands.get(group.name)) and parse_apply(command) is None:
-            yield finding(
-                "G020",
-                _subject(group),
-                "has a publish command that pawl cannot check in advance. If it replaces or "
-                "deletes machines, pawl notices that only afterward.",
-                "Review the command. If it wraps Terraform, run `terraform apply` directly, and "
-                "start pawl itself with the wrapper.",
+                "Set `terraform.variable` or `publish` for an unattended run. Do not update the "
+                "template in advance.",
                 warn=True,
             )
 

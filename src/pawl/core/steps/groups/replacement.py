@@ -223,6 +223,7 @@ async def settle_replacements(ctx: Context, *, surges_only: bool = False) -> lis
 
 
 async def _settle(ctx: Context, control: GroupControl) -> str:
+    template.select_published(ctx, control.name)
     record, group = control.record, await control.describe()
     host, size = record.machine.name, control.progress.size
     verdict = await control.is_authorized()

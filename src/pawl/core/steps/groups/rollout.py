@@ -46,6 +46,7 @@ async def replace_machine(action: ReplaceMachine, ctx: Context) -> str:
     """Replace the step's machine, or continue its replacement."""
     await ctx.fence.check(on_host=False)
     control = GroupControl(ctx, action.group)
+    template.select_published(ctx, action.group)
     if action.on_control_plane:
         await settle_replacements(ctx)
     if control.unfinished:
@@ -120,6 +121,7 @@ def _skipped_hosts(ctx: Context) -> set[str]:
 @performs(VerifyGroup)
 async def verify_group(action: VerifyGroup, ctx: Context) -> str:
     await settle_replacements(ctx)
+    template.select_published(ctx, action.group)
     control, late = GroupControl(ctx, action.group), 0
     while True:
         group = await control.describe()

@@ -11,6 +11,7 @@ from pawl.core.model.actions.action import is_unread
 from pawl.core.model.actions.groups import REVISION, GroupAction
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.errors import StepFailed
+from pawl.core.model.events import TerraformChecked
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.groups import Group
 from pawl.core.model.plan import Step
@@ -37,6 +38,15 @@ def publication(ctx: Context, action: GroupAction) -> PublishTemplate:
     return next(a for a in actions if isinstance(a, PublishTemplate))
 
 
+def select_published(ctx: Context, group: str) -> None:
+    """Make Terraform use the version that the run published last, also after a restart."""
+    if templates := ctx.ports.templates:
+        view = ctx.view()
+        for action in (s.action for s in ctx.plan.steps if view.step(s.id).attempts):
+            if isinstance(action, GroupAction) and action.group == group:
+                templates.select(group, action.target)
+
+
 async def publish(ctx: Context, action: PublishTemplate) -> Group:
     """Run the group's publish command, record the template's revision, and return the group.
 
@@ -45,10 +55,8 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
         StepFailed: The command failed, had no effect, or removed a machine.
     """
     control, name = GroupControl(ctx, action.group), action.group
-    if not any(
-        g.name == name and seal_command(g.publish) == action.command
-        for g in ctx.ports.config.groups
-    ):
+    config = next(g for g in ctx.ports.config.groups if g.name == name)
+    if seal_command(config.publish_command) != action.command:
         raise StepFailed(
             f"the publish command of group {name} differs from the approved one. Restore it and "
             "run `pawl run`, or run `pawl runs abort` and create a new plan."
@@ -72,7 +80,8 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
             "the publish command neither resizes the group nor replaces machines, then run "
             "`pawl run`."
         )
-    if lost := sorted(other_machines - await _other_machines(ctx, action, fresh=True)):
+    is_unchecked = bool(config.publish)  # The policy has checked pawl's own Terraform apply.
+    if lost := sorted(other_machines - await _other_machines(ctx, action, fresh=is_unchecked)):
         raise StepFailed(
             f"other groups lost {abbreviate(lost)} while the template of group {name} was "
             "published. Check that the publish command deletes no machines, then run `pawl run`."
@@ -163,3 +172,14 @@ def _require_no_blocker(group: Group) -> None:
         raise StepFailed(
             f"group {group.name}: {problem.message} {problem.remedy} Then run `pawl run`."
         )
+
+
+async def terraform_note(ctx: Context) -> str:
+    """Record the changes that a plain `terraform apply` would make after the plan's rollouts, and
+    return them as sentences."""
+    has_rollout = any(isinstance(s.action, PublishTemplate) for s in ctx.plan.steps)
+    if ctx.ports.templates is None or not has_rollout:
+        return ""
+    tasks = tuple(await ctx.ports.templates.pending_changes())
+    ctx.record(TerraformChecked(tasks=tasks, **ctx.stamp()))
+    return "".join(f" {task}" for task in tasks)

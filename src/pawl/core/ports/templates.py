@@ -1,0 +1,33 @@
+"""The interface to the Terraform code and the commands that define the groups' templates."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Protocol
+
+from pawl.core.model.actions import PublishTemplate
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.groups import GroupProblem
+
+
+class Templates(Protocol):
+    """No method changes a template. `GroupDriver.publish` does that."""
+
+    async def preview(
+        self, actions: Sequence[PublishTemplate], state: ClusterState
+    ) -> Mapping[str, Sequence[GroupProblem]]:
+        """Return the problems of a plan's rollouts by group name. `actions` is in plan order."""
+        ...
+
+    def select(self, group: str, version: str) -> None:
+        """Create the group's machines with a version that was published earlier, even if the
+        variables file has another one."""
+        ...
+
+    def use_merged_files(self) -> None:
+        """Leave the variables files and the final apply to `pawl gitops apply`."""
+        ...
+
+    async def pending_changes(self) -> Sequence[str]:
+        """Return one sentence for each root module whose untargeted plan fails or has changes."""
+        ...

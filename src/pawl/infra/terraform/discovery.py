@@ -1,0 +1,165 @@
+"""Derive the `groups` section of pawl.yaml from a Terraform plan, for `pawl init --terraform`."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from pawl.core.model.errors import Refused
+from pawl.core.model.facts.groups import GroupRole
+from pawl.core.model.plural import abbreviate
+from pawl.core.model.settings.config import sanitize_cluster_name
+from pawl.infra.cluster_tags import cluster_of, group_name
+from pawl.infra.terraform import policy
+from pawl.infra.terraform.configuration import block_address
+from pawl.infra.terraform.machines import declare
+from pawl.infra.terraform.plan import Resource, TerraformPlan, texts
+from pawl.infra.terraform.resource_types import MACHINES
+from pawl.infra.terraform.variables import split_version
+
+IN_PLACE = "To upgrade the hosts in place, run `pawl init` with SSH access and without --terraform."
+_KUBERNETES = re.compile(r"(^|_)(kubernetes|k8s|kube|cluster)_?(version|release|tag)", re.I)
+
+Choose = Callable[[str, Sequence[str]], str]
+"""Asks the operator a question, and returns one of the options, or "" without an answer."""
+
+
+class Member(msgspec.Struct, frozen=True):
+    """A node or an etcd member. `instance` is its EC2 instance ID, and `version` its release."""
+
+    role: GroupRole
+    addresses: frozenset[str]
+    instance: str = ""
+    version: str = ""
+
+
+class GroupFinder:
+    """Matches the members of a cluster with a root module. `notes` is for the operator."""
+
+    def __init__(self, plan: TerraformPlan, members: Sequence[Member], choose: Choose) -> None:
+        self._plan, self._members, self._choose = plan, members, choose
+        self.notes: list[str] = []
+
+    def groups(self, asgs: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
+        """Return the entries of `groups`, without the settings of the root module.
+
+        Args:
+            asgs: The entries for the cluster's Auto Scaling groups.
+
+        Raises:
+            Refused: The state belongs to another cluster, or a resource has several roles.
+        """
+        asgs = [*asgs, *self._empty_groups([entry["asg"] for entry in asgs])]
+        entries = [*self._instance_groups(), *map(self._scaling_group, asgs)]
+        # etcd is matched only by private addresses, which another cluster can have too.
+        if not any("terraform" in entry and entry["role"] != "etcd" for entry in entries):
+            reason = (
+                "The Terraform state contains none of this cluster's nodes or Auto Scaling groups. "
+                f"{policy.WRONG_STATE_HINT} For other kinds of group, use `pawl init --no-ssh` and "
+                "docs/how-to/group-commands.md."
+            )
+            raise Refused([reason])
+        for index, entry in enumerate(entries):
+            if any(entry["name"] == other["name"] for other in entries[:index]):
+                entry["name"] = f"{entry['name'][:58]}-{index}"
+            if settings := entry.get("terraform"):
+                settings |= self._variable(entry["name"], entry["role"], settings["resource"])
+        return entries
+
+    def _empty_groups(self, known: Sequence[str]) -> Iterator[dict[str, Any]]:
+        """Yield the groups that have the cluster's tag and are scaled to zero."""
+        clusters = {cluster_of(_tags(r)) for r in self._plan.scaling_groups(known)} - {""}
+        for r in self._plan.resource_changes:
+            asg, size = map(r.change.old_value, ("name", "desired_capacity"))
+            is_empty = r.type == "aws_autoscaling_group" and size == "0" and asg not in known
+            if is_empty and cluster_of(_tags(r)) in clusters:
+                self.notes.append(f"{asg} has no instances, and is assumed to be a worker group")
+                yield {"name": group_name(_tags(r), asg), "role": "worker", "asg": asg}
+
+    def _scaling_group(self, entry: dict[str, Any]) -> dict[str, Any]:
+        for resource in self._plan.scaling_groups([entry["asg"]]):
+            return entry | {"terraform": {"resource": resource.address}}
+        self.notes.append(
+            f"the group {entry['name']} is not in this Terraform state; add its `terraform` "
+            "settings or a `publish` command"
+        )
+        return entry
+
+    def _instance_groups(self) -> Iterator[dict[str, Any]]:
+        for address, resources in self._machine_resources().items():
+            roles = {self._role(r, resources) for r in resources} - {None}
+            if len(roles) > 1:
+                reason = (
+                    f"{address} declares machines of several roles, but a group has one role. "
+                    f"Split the resource with `moved` blocks. {IN_PLACE}"
+                )
+                raise Refused([reason])
+            if roles == {"etcd"} and not all(
+                declare(self._plan, r, resources).disks for r in resources
+            ):
+                self.notes.append(
+                    f"{address} has no separate data disks, so a replacement would lose etcd's data"
+                )
+            elif roles:
+                names = block_address(address).split(".")[1::2]
+                name = next((n for n in names[::-1] if n not in ("this", "main")), names[0])
+                (role,) = roles
+                name = "etcd" if role == "etcd" else sanitize_cluster_name(name)
+                yield {"name": name, "role": role, "terraform": {"resource": address}}
+
+    def _machine_resources(self) -> dict[str, list[Resource]]:
+        """Return the machines by resource. Module instances are separate if their roles differ."""
+        blocks, found = defaultdict(list), defaultdict(list)
+        for r in self._plan.resource_changes:
+            if r.type in MACHINES and r.mode == "managed" and r.change.before and not r.deposed:
+                blocks[block_address(r.address)].append(r)
+        for block, resources in blocks.items():
+            is_mixed = len({self._role(r, resources) for r in resources}) > 1
+            for r in resources:
+                module, name, _ = r.address.partition(f"{r.type}.{r.name}")
+                found[module + name if is_mixed else block].append(r)
+        return found
+
+    def _role(self, resource: Resource, peers: Sequence[Resource]) -> GroupRole | None:
+        machine = declare(self._plan, resource, peers)
+        for member in self._members:
+            has_address = not member.instance and machine.address in member.addresses
+            if has_address or machine.id == member.instance:
+                return member.role
+        return None
+
+    def _variable(self, group: str, role: GroupRole, resource: str) -> dict[str, str]:
+        """Return the `variable` and `value` settings of a group, if it has a version variable."""
+        root, is_etcd = self._plan.configuration.root_module, role == "etcd"
+        running = {m.version for m in self._members}
+        formats = {
+            name: found[1]
+            for name, variable in sorted(self._plan.variables.items())
+            if (found := split_version(variable.value))
+            and not root.variables.get(name, {}).get("sensitive")
+            and ("etcd" in name.lower()) is is_etcd
+            and found[0].startswith("3." if is_etcd else "1.")
+            and (is_etcd or found[0] in running or _KUBERNETES.search(name))
+        }
+        kind, name, *_ = block_address(resource).split(".")
+        call = root.module_calls.get(name) if kind == "module" else None
+        used = set(texts((call or self._plan.configuration.block(resource)).expressions))
+        names = [n for n in formats if f"var.{n}" in used] or list(formats)
+        question = f"Which variable sets the version of the group {group}?"
+        if chosen := self._choose(question, names) if names[1:] else "".join(names):
+            return {"variable": chosen, "value": formats[chosen]}
+        self.notes.append(
+            f"set `terraform.variable` of the group {group} to one of {abbreviate(names, 10)}"
+            if names
+            else f"no Terraform variable has the version of the group {group}; add one, or change "
+            "the version in the code before each plan, without applying it"
+        )
+        return {}
+
+
+def _tags(group: Resource) -> dict[str, str]:
+    return {tag["key"]: tag["value"] for tag in group.change.old_value("tag") or ()}

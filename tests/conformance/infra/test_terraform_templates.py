@@ -1,0 +1,196 @@
+"""Publishing and its plan-time checks, with a real Terraform core."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from anyio.lowlevel import checkpoint
+from msgspec.structs import replace
+
+from pawl.core.model.actions import PublishTemplate
+from pawl.core.model.errors import Fenced, StepFailed, Temporary
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.settings.groups import GroupConfig
+from pawl.infra.terraform import preview
+from pawl.infra.terraform_cli.publish import publish_asg
+from support.terraform_module import NEW, OLD, Module, applied_module
+
+pytestmark = pytest.mark.anyio
+ROLES: dict[str, Any] = {"etcd": "etcd", "api": "control-plane", "web": "worker"}
+GROUP = """
+resource "aws_launch_template" "NAME" {
+  user_data = "NAME ${var.release}"
+}
+resource "aws_autoscaling_group" "NAME" {
+  name            = "NAME"
+  max_size        = 3
+  launch_template = { version = aws_launch_template.NAME.latest_version }
+}
+"""
+LOGGED = ("sh", "-c", 'echo "$*" >>"$0"; exec "$@"')
+
+
+@pytest.fixture
+def module(tmp_path: Path) -> Iterator[Module]:
+    (tmp_path / "root").mkdir()
+    code = "".join(GROUP.replace("NAME", name) for name in ("api", "web"))
+    (tmp_path / "root/nodes.tf").write_text(f'variable "release" {{ default = "v1.30.3" }}{code}')
+    with applied_module(tmp_path / "root") as applied:
+        yield applied
+
+
+def edit(module: Module, old: str, new: str) -> None:
+    file = module.directory / "nodes.tf"
+    file.write_text(file.read_text().replace(old, new))
+
+
+def groups(module: Module, **over: str) -> list[GroupConfig]:
+    settings = {"variable": "release", "value": "v{version}", **over}
+    found = {
+        n: module.group(resource=f"aws_autoscaling_group.{n}", **settings) for n in ("api", "web")
+    }
+    return [module.group(), *(replace(g, name=n, role=ROLES[n], asg=n) for n, g in found.items())]
+
+
+async def publish(module: Module, name: str, version: str, gate: Any = checkpoint) -> None:
+    root = module.connect(*groups(module))[2]
+    (group,) = [g for g in root.groups if g.name == name]
+    await publish_asg(root, group, root.groups, module.directory / "pawl", version, gate)
+
+
+async def problems(module: Module, *names: str, **over: str) -> str:
+    """Return the problems of a plan that upgrades the named groups, one on each line."""
+    actions = [
+        PublishTemplate(group=name, role=ROLES[name], source=source, target=target)
+        for name in names
+        for source, target in [(OLD, NEW) if name == "etcd" else ("1.30.3", "1.31.4")]
+    ]
+    templates = module.connect(*groups(module, **over))[1]
+    found = await templates.preview(actions, ClusterState(cluster="t", taken_at=0))
+    return "\n".join(f"{name} {p.kind}: {p.message}" for name in found for p in found[name])
+
+
+async def test_publish_stores_the_version_in_both_directions(module: Module) -> None:
+    async def refuse() -> None:
+        raise Fenced("another process has taken over")
+
+    file, templates = module.directory / "terraform.tfvars", module.connect(*groups(module))[1]
+    with pytest.raises(Fenced):
+        await publish(module, "api", "1.31.4", refuse)
+    assert "1.31.4" not in file.read_text() + (module.directory / "terraform.tfstate").read_text()
+    for name in ("api", "web"):
+        await publish(module, name, "1.31.4")
+    assert await templates.pending_changes() == []
+    await publish(module, "web", "1.30.3")
+    assert file.read_text() == f'etcd_version = "{OLD}"\nrelease = "v1.31.4"\n'
+    (task,) = await templates.pending_changes()
+    assert ("template.web: updated" in task, "template.api" in task) == (True, False)
+    await publish(module, "api", "1.30.3")
+    module.run("plan", "-detailed-exitcode")
+    assert not list(module.directory.glob("pawl/**/pawl-plan-*"))
+
+
+async def test_target_that_contains_etcd_is_refused_unless_etcd_goes_first(module: Module) -> None:
+    edit(module, 'user_data = "api', 'depends_on = [module.etcd]\nuser_data = "api')
+    module.set_version(NEW)
+    ids = module.ids()
+    assert "the group depends on etcd-0" in await problems(module, "api")
+    assert await problems(module, *ROLES) == ""
+    with pytest.raises(StepFailed, match="nothing was applied: the group depends on etcd-0"):
+        await publish(module, "api", "1.31.4")
+    assert module.ids() == ids
+
+
+async def test_module_errors_are_found_while_planning(module: Module) -> None:
+    assert 'release has the format "v{version}"' in await problems(module, "api", value="{version}")
+    edit(module, "api ${var.release}", "new image")
+    edit(module, '= "web"', '= "web"\ninstance_refresh = ["Rolling"]')
+    kinds = [line.partition(":")[0] for line in (await problems(module, "api", "web")).splitlines()]
+    assert kinds == ["api unchanged-template", "web rollout-on-publish"]
+
+
+async def test_change_outside_the_groups_is_announced(module: Module) -> None:
+    (module.directory / "x.tf").write_text('resource "aws_lb" "x" { name = var.release }')
+    (line,) = (await problems(module, "api", "web")).splitlines()
+    assert line.startswith("api unapplied-change")
+    assert line.endswith("does not apply: aws_lb.x: created.")
+
+
+async def test_derived_plan_has_the_resources_of_a_targeted_plan(module: Module) -> None:
+    pool = module.directory / "pool"
+    pool.mkdir()
+    (pool / "main.tf").write_text(f'variable "release" {{ default = "" }}{GROUP}')
+    (pool.parent / "x.tf").write_text('module "pool" {\nsource = "./pool"\ncount = 2\n}')
+    module.run("init")
+    module.run("apply", "-auto-approve")
+    root = module.connect(module.group())[2]
+    whole = await root.plan({}, "")
+    for targets in (
+        whole.machines["etcd-1"].targets,
+        ["module.pool[1].aws_autoscaling_group.NAME"],
+    ):
+        real = await root.plan({}, "", *(f"-target={target}" for target in targets))
+        assert preview.targeted(whole, targets).resource_changes == real.resource_changes
+
+
+async def test_run_plans_once_for_each_replacement(module: Module, tmp_path: Path) -> None:
+    log, ids = tmp_path / "calls", module.ids()
+    module.command = (*LOGGED, str(log), *module.command)
+    await module.connect(*groups(module))[0].describe()
+    assert await problems(module, *ROLES) == ""
+    log.write_text("")
+    driver = module.connect(*groups(module))[0]
+    await driver.describe()
+    await driver.publish(NEW, checkpoint)
+    for number in range(2):
+        await driver.describe(fresh=True)
+        await driver.retire(ids[number], f"etcd-{number}", checkpoint, shrink=False)
+    group = await driver.describe(fresh=True)
+    assert log.read_text().count(" plan ") == 2
+    module.edit("# Three", "# 3")
+    assert await driver.describe(fresh=True) == group
+    assert log.read_text().count(" plan ") > 2
+
+
+async def test_merged_file_is_not_changed_for_an_intermediate_version(module: Module) -> None:
+    driver, templates, _ = module.connect(module.group())
+    templates.use_merged_files()
+    await driver.publish("3.5.40", checkpoint)
+    driver, templates, _ = module.connect(module.group())
+    templates.select("etcd", "3.5.40")
+    await driver.retire(module.ids()[0], "etcd-0", checkpoint, shrink=False)
+    assert "etcd 3.5.40" in (module.directory / "terraform.tfstate").read_text()
+    assert OLD in (module.directory / "terraform.tfvars").read_text()
+
+
+async def test_image_that_changes_outside_the_module_is_noticed(
+    module: Module, tmp_path: Path
+) -> None:
+    image, ids = tmp_path / "image", module.ids()
+    image.write_text("ami-2")
+    module.edit('"ami-1"', f'file("{image}")')
+    driver = module.driver()
+    before = await driver.describe()
+    image.write_text("ami-3")
+    with pytest.raises(Temporary, match="The ami of etcd-0 has changed"):
+        await driver.retire(ids[0], "etcd-0", checkpoint, shrink=False)
+    assert (await driver.describe()).revision != before.revision
+    assert module.ids() == ids
+
+
+async def test_create_before_destroy_needs_a_stop(module: Module) -> None:
+    (module.directory / "x.tf").write_text(
+        'resource "aws_instance" "x" {\nami = "ami-1"\ninstance_type = "t3"\n'
+        "lifecycle { create_before_destroy = true }\n}"
+    )
+    module.run("apply", "-auto-approve")
+    for stop in (("true",), ()):
+        group = module.group(resource="aws_instance.x", stop=stop)
+        driver = module.connect(replace(group, role="control-plane"))[0]
+        observed, found = await driver.preview({}, "", ())
+        assert len(found) == (0 if stop else 1)
+    with pytest.raises(StepFailed, match="long after pawl's last safety check"):
+        await driver.retire(observed.machines[0].id, "etcd-0", checkpoint, shrink=False)
