@@ -56,8 +56,10 @@ def publish_new_image(aws: ImmutableCluster, group: str) -> list[str]:
 
 def set_publish_command(pawl: Pawl, role: str, command: list[str]) -> None:
     settings = yaml.safe_load(pawl.config.read_text())
-    next(group for group in settings["groups"] if group["role"] == role)["publish"] = command
+    group = next(group for group in settings["groups"] if group["role"] == role)
+    group["publish"] = command
     pawl.config.write_text(yaml.safe_dump(settings))
+    pawl("check", "waive", "PAWL-G032", f"group {group['name']}", "--reason", "it has a target")
 
 
 def test_template_that_does_not_boot_stops_at_the_canary(

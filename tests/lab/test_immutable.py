@@ -1,4 +1,4 @@
-"""Upgrade a cluster of immutable machines through Auto Scaling groups and OpenTofu, without SSH."""
+"""Upgrade a cluster of immutable machines with OpenTofu and the real AWS provider, without SSH."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from support.lab.aws_account import denied_calls, lifecycle_handler, logged_calls
 from support.lab.fault_injection import Cluster, Writer
 from support.lab.immutable import NEW, NEW_ETCD, OLD, OLD_ETCD, ImmutableCluster
 from support.lab.machines import LabMaker
@@ -29,7 +30,7 @@ def run_until_killed(run: PawlRun, effect: str) -> None:
 def test_killed_upgrade_replaces_every_machine_without_user_impact(
     lab_maker: LabMaker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    sizes = {"control_planes": 2, "etcd_members": 3, "workers": 2}
+    sizes = {"control_planes": 2, "etcd_members": 3, "workers": 2, "real_provider": True}
     lab = lab_maker("aws", layout="immutable", kubernetes=OLD, etcd=OLD_ETCD, **sizes)
     aws, cluster = ImmutableCluster(lab), Cluster(lab, tmp_path)
     for name, value in aws.account.environment.items():
@@ -38,9 +39,8 @@ def test_killed_upgrade_replaces_every_machine_without_user_impact(
     before, member_ids = pawl.complete_status(), cluster.member_ids()
     instances, settings = aws.instances(), aws.group_settings()
 
-    aws.account.set_versions(NEW, NEW_ETCD)
     pawl.plan("--to", NEW, "--etcd", NEW_ETCD)
-    with cluster.api_user(), Writer(cluster) as writer, ServiceUser(lab) as services:
+    with cluster.api_user(), Writer(cluster) as writer, ServiceUser(lab) as services, lifecycle_handler(aws) as hooks:
         run_until_killed(PawlRun(pawl), "surge")
         run_until_killed(PawlRun(pawl), "retire-machine")
         run = PawlRun(pawl)
@@ -55,11 +55,16 @@ def test_killed_upgrade_replaces_every_machine_without_user_impact(
     assert launched == 2 * len(instances), "each machine was replaced exactly once"
     assert aws.group_settings() == settings
     aws.account.tofu("plan", "-detailed-exitcode")  # fails unless the plan is empty
+    assert hooks == ["join", "leave"] * 4, "no old instance left before its successor was InService"
+    calls = logged_calls(aws)
+    assert sum(call["Action"] == "StopInstances" for call in calls) == 3
+    assert denied_calls(aws, calls) == []
     assert cluster.member_ids() == member_ids
     after = pawl.complete_status()
     assert {(m["version"], m["cluster_version"]) for m in after["members"]} == {(NEW_ETCD, "3.5.0")}
     assert {c["version"] for c in after["api_servers"] + after["controllers"]} == {NEW}
 
     failed, sent = len(services.failures["in-cluster"]), services.requests["in-cluster"]
-    note = f"emulated AWS, no SSH, killed twice; {failed} of {sent} in-cluster requests failed"
+    note = "real AWS provider, emulated AWS, no SSH, killed twice; "
+    note += f"{failed} of {sent} in-cluster requests failed"
     record("immutable", "immutable", before, after, pawl.measured(), note)

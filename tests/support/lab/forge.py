@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -66,7 +67,7 @@ class Forge:
             policy={"packs": ["verify.yaml"]},
             **overrides,
         ).config
-        config.write_text(config.read_text().replace(str(module), "."))
+        config.write_text(re.sub(rf"directory: \S+/{module.name}\n", "directory: .\n", config.read_text()))
         self.git("add", "--all")
         self.git("commit", "--quiet", f"--message={name}: add the cluster")
         self.git("push", "--quiet", "origin", "HEAD:main")

@@ -33,17 +33,13 @@ class ImmutableCluster:
         self.ec2, self.scaling = map(self.account.client, ("ec2", "autoscaling"))
 
     def initialized_pawl(self, directory: Path, **over: Any) -> Pawl:
-        """Run `pawl init` without SSH, and add the settings that it cannot discover.
-
-        These are the publish commands, the Terraform group, the artifact sources, short soaks and
-        the settings in `over`.
-        """
+        """Run `pawl init --terraform`, and add artifact sources, short soaks and `over`."""
         wait_until_healthy(self.lab)
         directory.mkdir(exist_ok=True)
         pki, module = self.lab.dir.pki, self.account.module
         discovery.pawl(
             directory,
-            *("init", "--no-ssh", f"--kubeconfig={self.lab.dir.kubeconfig}"),
+            *("init", f"--terraform={module}", f"--kubeconfig={self.lab.dir.kubeconfig}"),
             f"--etcd-ca={pki}/etcd-ca.crt",
             f"--etcd-cert={pki}/pawl-etcd-client.crt",
             f"--etcd-key={pki}/pawl-etcd-client.key",
@@ -52,16 +48,7 @@ class ImmutableCluster:
         settings = yaml.safe_load(config.read_text())
         assert not {"ssh", "hosts"} & settings.keys()
         assert settings["load_balancer"]["kind"] == "aws-elb"
-        for group in settings["groups"]:
-            group["publish"] = [f"{module}/publish", group["asg"].rpartition("-")[2], "{version}"]
-        terraform = {
-            "directory": str(module),
-            "resource": "aws_instance.etcd",
-            "command": ["tofu"],
-            "environment": ["TF_REATTACH_PROVIDERS"],
-            "stop": [f"{module}/stop", "{id}"],
-        }
-        settings["groups"].append({"name": "etcd", "role": "etcd", "terraform": terraform})
+        assert all(group["terraform"]["variable"] for group in settings["groups"])
         additions = {
             "artifacts": msgspec.to_builtins(LAB_ARTIFACTS),
             "policy": {"soak": _SOAKS},
