@@ -90,6 +90,7 @@ nav:
           - how-to/many-clusters.md
   - Reference:
       - reference/support.md
+      - reference/terraform.md
       - reference/commands.md
       - reference/configuration.md
       - reference/findings.md

@@ -124,9 +124,16 @@ SHARDS = {
     **_kubeadm_rollback("1.30", "1.31"),
     **_kubeadm_rollback("1.33", "1.34"),
     "immutable": Tier(
-        "A killed upgrade from 1.30 to 1.31 that replaces every machine, without SSH",
+        "A killed upgrade from 1.30 to 1.31 that replaces every machine, without SSH and with "
+        "Terraform's AWS provider",
         exclusive_labs=_labs("immutable"),
         covers=("machine templates",),
+        artifacts="cluster",
+        newest=False,
+    ),
+    "vishwakarma": Tier(
+        "`pawl init --terraform` and a plan for the vishwakarma modules",
+        exclusive_labs=_labs("vishwakarma"),
         artifacts="cluster",
         newest=False,
     ),

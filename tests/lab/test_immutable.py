@@ -40,7 +40,12 @@ def test_killed_upgrade_replaces_every_machine_without_user_impact(
     instances, settings = aws.instances(), aws.group_settings()
 
     pawl.plan("--to", NEW, "--etcd", NEW_ETCD)
-    with cluster.api_user(), Writer(cluster) as writer, ServiceUser(lab) as services, lifecycle_handler(aws) as hooks:
+    with (
+        cluster.api_user(),
+        Writer(cluster) as writer,
+        ServiceUser(lab) as services,
+        lifecycle_handler(aws) as hooks,
+    ):
         run_until_killed(PawlRun(pawl), "surge")
         run_until_killed(PawlRun(pawl), "retire-machine")
         run = PawlRun(pawl)

@@ -11,6 +11,7 @@ from pawl.app.etcd_data import served_revision
 from pawl.app.observe import observe_with_retry
 from pawl.app.restart_checks import with_restart_checks
 from pawl.app.rollback_readiness import with_readiness
+from pawl.app.template_preview import require_publishable
 from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
 from pawl.core.engine import plan_records, upgrade_records
 from pawl.core.engine.checksums import with_rollback_checksums
@@ -168,6 +169,7 @@ async def prepare_rollback(
         if plan.origin and plan.origin.from_minor:
             moves = await _forecast_drains(session, plan, state)
             plan = plan_rollback(options.plan, options.view, state, config, target_step, moves)
+        await require_publishable(state, plan, session.templates)
         plan = await with_rollback_checksums(plan, state, session.artifacts, session.runtime)
         if plan.origin and plan.origin.from_minor:
             plan = await with_readiness(session, plan, state, report)

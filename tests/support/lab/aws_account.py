@@ -90,12 +90,16 @@ def _resource(aws: ImmutableCluster, call: dict[str, str]) -> tuple[str, list[An
     instance = call.get("InstanceId") or call.get("InstanceId.1")
     name = call.get("AutoScalingGroupName")
     if instance:
-        tags = aws.ec2.describe_tags(Filters=[{"Name": "resource-id", "Values": [instance]}])["Tags"]
+        tags = aws.ec2.describe_tags(Filters=[{"Name": "resource-id", "Values": [instance]}])[
+            "Tags"
+        ]
         if call["Service"] == "ec2":
             return f"instance/{instance}", tags
         prefix = next(tag["Value"] for tag in tags if tag["Key"] == "Name")
         (name,) = [group for group in aws.group_settings() if group.startswith(prefix)]
-    return f"autoScalingGroup:ID:autoScalingGroupName/{name}", aws.group_settings()[str(name)]["Tags"]
+    return f"autoScalingGroup:ID:autoScalingGroupName/{name}", aws.group_settings()[str(name)][
+        "Tags"
+    ]
 
 
 def _as_list(value: str | list[str]) -> list[str]:

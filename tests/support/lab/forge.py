@@ -67,7 +67,9 @@ class Forge:
             policy={"packs": ["verify.yaml"]},
             **overrides,
         ).config
-        config.write_text(re.sub(rf"directory: \S+/{module.name}\n", "directory: .\n", config.read_text()))
+        config.write_text(
+            re.sub(rf"directory: \S+/{module.name}\n", "directory: .\n", config.read_text())
+        )
         self.git("add", "--all")
         self.git("commit", "--quiet", f"--message={name}: add the cluster")
         self.git("push", "--quiet", "origin", "HEAD:main")

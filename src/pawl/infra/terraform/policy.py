@@ -1,4 +1,4 @@
-"""Decide whether a Terraform plan may be applied (docs/how-to/terraform.md).
+"""Decide whether a Terraform plan may be applied (docs/reference/terraform.md).
 
 One allow-list covers the apply after a merge (`apply_blockers`) and the replacement of a machine
 (`replacement_blockers`), which additionally allows that machine and its attachments. Every other
@@ -77,8 +77,8 @@ def publish_blockers(plan: TerraformPlan, other_asgs: Sequence[str]) -> tuple[st
     """Return the reasons why a plan that publishes a group's template must not be applied. The plan
     may be targeted. `other_asgs` names the Auto Scaling groups whose templates must not change."""
     early = [
-        f"the template of {r.address} would change too. Give each role its own launch template "
-        "resource"
+        f"the template of {r.address} would change too. Remove the dependency on it, or give each "
+        "role its own module block"
         for r in plan.scaling_groups(other_asgs)
         if changes_template(plan, r)
     ]

@@ -298,7 +298,7 @@ def _unsafe(blockers: Sequence[str]) -> list[GroupProblem]:
     problem = GroupProblem(
         kind="unsafe-change",
         message=f"Terraform cannot safely replace a single machine: {preview.summarize(blockers)}.",
-        remedy="Change the module (docs/how-to/terraform.md), or list the machines under `hosts` "
-        "to upgrade them in place.",
+        remedy="Change the module (docs/reference/terraform.md), or list the machines under "
+        "`hosts` to upgrade them in place.",
     )
     return [problem] if blockers else []

@@ -37,7 +37,7 @@ async def publish_asg(
         ):
             raise StepFailed(
                 f"Terraform's plan to publish the template of group {group.name} is not allowed, "
-                f"so nothing was applied: {error}. See docs/how-to/terraform.md, then run "
+                f"so nothing was applied: {error}. See docs/reference/terraform.md, then run "
                 "`pawl run`."
             )
         edits = module.edits(group, version)

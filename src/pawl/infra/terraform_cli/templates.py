@@ -70,7 +70,7 @@ class TerraformTemplates:
     ) -> Mapping[str, Sequence[GroupProblem]]:
         by_name = {g.name: g for g in self._config.groups}
         found = {a.group: list(self._command_problems(by_name[a.group])) for a in actions}
-        for module in self._modules if actions else ():
+        for module in self._modules:
             pulled = await module.reader.pull_state()
             current = await module.plan({}, pulled)
             for index, action in enumerate(actions):
@@ -122,7 +122,7 @@ class TerraformTemplates:
             blockers = policy.publish_blockers(plan, other_asgs(group, self._config.groups))
             remedy = (
                 "Terraform also applies everything that the group depends on. Apply unrelated "
-                "changes first, or see docs/how-to/terraform.md."
+                "changes first, or see docs/reference/terraform.md."
             )
             problems = [_rejected(preview.summarize(blockers), remedy)] if blockers else []
         old = machines.remaining(state, observed, action.source, action.target) if observed else []
