@@ -74,7 +74,7 @@ async def test_invalid_listing_is_rejected(
 @pytest.mark.parametrize(
     ("settings", "error"),
     [
-        ({}, "set exactly one of"),
+        ({}, "both of them, or only"),
         ({"asg": "b", "name": "../b"}, "name: is invalid"),
         ({"asg": "b", "name": "a"}, "is used twice"),
         ({"asg": "a"}, "another group has the same machines"),

@@ -62,12 +62,16 @@ def test_findings_match_the_cluster(
     assert blocking(state, target) == expected
 
 
-@pytest.mark.parametrize(("number", "kind"), list(enumerate(get_args(ProblemKind), 1)))
+@pytest.mark.parametrize(
+    ("number", "kind"),
+    list(zip((1, 2, 3, 4, 30, 31, 32, 5, 6, 20, 33), get_args(ProblemKind), strict=True)),
+)
 def test_driver_problem_matters_if_the_group_is_replaced(number: int, kind: ProblemKind) -> None:
+    code = f"G{number:03}"
     problem = GroupProblem(kind=kind, message="It is broken.", remedy="Fix it.")
     state = replace(WORKERS, groups=(replace(WORKERS.groups[0], problems=(problem,)),))
-    assert blocking(state, PATCH) == {f"G00{number}": number <= 4}
-    assert blocking(state, ETCD) == ({"G001": True} if kind == "rollout-active" else {})
+    assert blocking(state, PATCH) == {code: number not in (5, 6, 20, 33)}
+    assert blocking(state, ETCD) == ({code: True} if number in (1, 30, 32) else {})
 
 
 def test_missing_publish_command_is_announced() -> None:
