@@ -37,6 +37,8 @@ LOGGED = ("sh", "-c", 'echo "$*" >>"$0"; exec "$@"')
 def module(tmp_path: Path) -> Iterator[Module]:
     (tmp_path / "root").mkdir()
     code = "".join(GROUP.replace("NAME", name) for name in ("api", "web"))
+    latest = '"$Latest", id = aws_launch_template.web.id'
+    code = code.replace("aws_launch_template.web.latest_version", latest)
     (tmp_path / "root/nodes.tf").write_text(f'variable "release" {{ default = "v1.30.3" }}{code}')
     with applied_module(tmp_path / "root") as applied:
         yield applied

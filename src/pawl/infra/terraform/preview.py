@@ -26,12 +26,7 @@ MAX_LISTED = 3
 def targeted(plan: TerraformPlan, targets: Collection[str]) -> TerraformPlan:
     """Return the part of a plan that `-target` selects for these resource instances."""
     blocks = set(map(block_address, targets))
-    needed = {
-        dependency
-        for resource in plan.prior_state.values.root_module.all_resources()
-        if block_address(resource.address) in blocks
-        for dependency in resource.depends_on
-    } - blocks
+    needed = _dependencies(plan, blocks) - blocks
 
     def is_kept(address: str) -> bool:
         return address in targets or block_address(address) in needed
@@ -41,6 +36,22 @@ def targeted(plan: TerraformPlan, targets: Collection[str]) -> TerraformPlan:
         resource_changes=tuple(r for r in plan.resource_changes if is_kept(r.address)),
         action_invocations=tuple(a for a in plan.action_invocations if is_kept(a.trigger)),
     )
+
+
+def skippable_changes(plan: TerraformPlan) -> list[str]:
+    """Return the addresses of the changes that the apply of a targeted plan may silently skip.
+
+    An apply follows dependencies only through changed resources (observed with OpenTofu 1.11). For
+    example, it skips the launch template of a targeted group that refers to `$Latest`.
+    """
+    unchanged = (r.address for r in plan.resource_changes if r.change.actions == ("no-op",))
+    needed = _dependencies(plan, set(map(block_address, unchanged)))
+    return [r.address for r in plan.changes if block_address(r.address) in needed]
+
+
+def _dependencies(plan: TerraformPlan, blocks: Collection[str]) -> set[str]:
+    resources = plan.prior_state.values.root_module.all_resources()
+    return {d for r in resources if block_address(r.address) in blocks for d in r.depends_on}
 
 
 def group_changes(plan: TerraformPlan, group: GroupConfig) -> tuple[Resource, ...]:

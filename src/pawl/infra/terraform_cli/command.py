@@ -20,6 +20,7 @@ from pawl.core.model.errors import PASSWORD, StepFailed, Temporary, Unreachable
 from pawl.core.model.settings.terraform import TerraformConfig
 from pawl.infra.processes import GRACE_SECONDS, DetachedRunner, capture
 from pawl.infra.terraform.plan import TerraformPlan, parse_plan
+from pawl.infra.terraform.preview import skippable_changes
 
 INHERITED_ENVIRONMENT = (
     "PATH", "HOME", "USER", "LOGNAME", "TMPDIR", "SSL_CERT_*", "*_PROXY", "*_proxy",
@@ -140,6 +141,12 @@ class Terraform:
             if not save:
                 self.discard()
         return replace(plan, acknowledged=self._acknowledged)
+
+    async def plan_targets(self, *arguments: str) -> TerraformPlan:
+        """Save a plan with `-target` arguments, such that `apply` makes all of its changes."""
+        plan = await self.plan(*arguments)
+        missing = {f"-target={address}" for address in skippable_changes(plan)} - {*arguments}
+        return await self.plan(*arguments, *sorted(missing)) if missing else plan
 
     def discard(self) -> None:
         """Delete the saved Terraform plan, because it contains the Terraform state, including

@@ -271,7 +271,7 @@ class TerraformDriver:
         self, observed: Observation, name: str, *, recreate: bool
     ) -> TerraformPlan:
         flags = _flags([observed.machines[name]], recreate=recreate)
-        plan = await self._terraform.plan(*variable_flags(self._values), *flags)
+        plan = await self._terraform.plan_targets(*variable_flags(self._values), *flags)
         return replace(plan, machines=observed.machines)
 
     def _require_machines(self, plan: TerraformPlan) -> None:

@@ -31,7 +31,7 @@ async def publish_asg(
     flags = variable_flags(group.variables_for(version))
     try:
         await terraform.applies.wait()
-        plan = await terraform.plan(f"-target={group.terraform.resource}", *flags)
+        plan = await terraform.plan_targets(f"-target={group.terraform.resource}", *flags)
         if error := preview.setting_error(plan, group.asg, group.terraform) or preview.summarize(
             policy.publish_blockers(module.with_machines(plan), other_asgs(group, all_groups))
         ):
