@@ -130,19 +130,19 @@ async def _run_until(
 
 
 async def healthy_effects(
-    cluster: SimCluster, plan: Plan
+    cluster: SimCluster, plan: Plan, expected: str = "done"
 ) -> AsyncIterator[tuple[Checkpoint, Effect]]:
-    """Yield each effect of the healthy run, with the latest checkpoint before it."""
+    """Yield each effect of a run with the `expected` outcome, and the checkpoint before it."""
     outcome, recorder = "interrupted", EffectRecorder()
     start = await _checkpoint(cluster)
-    while outcome != "done":
+    while outcome != expected:
         cluster = start.restore()
         recorder.effects.clear()
         ended = await _run_until(
             cluster, plan, lambda step: any(e.step == step for e in recorder.effects), recorder
         )
         outcome, previous, start = ended.outcome, start, await _checkpoint(cluster)
-        assert outcome in ("done", "interrupted"), ended.why
+        assert outcome in (expected, "interrupted"), ended.why
         for effect in dict.fromkeys(recorder.effects):
             yield previous, effect
 

@@ -3,7 +3,8 @@
 At each action, the sweep:
 
 1. makes each source of its conditions unreadable, empty or another cluster's;
-2. causes each hazard after the action's preparation, and inside each call that the gate makes;
+2. causes each hazard inside each slow call since the step's previous action, just before the gate,
+   and inside each call that the gate makes;
 3. pauses, fails and kills the run, and lets an hour pass.
 """
 
@@ -11,12 +12,14 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
 
+from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.engine.runner import StopRequest
@@ -24,14 +27,40 @@ from pawl.core.model.errors import Fenced, StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Node, Unread
 from pawl.core.model.facts.groups import Group
 from pawl.core.model.plan import Plan, Target
+from pawl.core.report import report
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.world import Change, World
 from support.sim import errors
+from support.sim.add_ons import CILIUM, with_add_ons
 from support.sim.aws import AwsCluster
+from support.sim.group_runs import complete, target_for
+from support.sim.groups import grouped
 from support.sim.harness import RUN, Crash, build_plan, pause, run_plan
 
+
+def _with_lost_disk() -> SimCluster:
+    cluster = grouped("etcd", **errors.SMALL)
+    cluster.world.on("after", "retire", "etcd-2", lambda w: w.etcd.foreign.add("etcd-2"))
+    return cluster
+
+
+def _with_expiring_certificate() -> SimCluster:
+    cluster = SimCluster(**errors.SMALL, kubeadm=True)
+    expiry = cluster.world.now + 86_400.0
+    cluster.world.hosts["cp-1"].certificates = {"/etc/kubernetes/pki/apiserver.crt": expiry}
+    return cluster
+
+
 SCENARIOS = {
+    "stop-member": (_with_lost_disk, target_for("etcd")),
+    "certificates": (_with_expiring_certificate, Target(renew_certificates=True)),
+    "rollback-systemd": (errors.SCENARIOS["systemd"][0], errors.MINOR),
+    "rollback-kubeadm": (
+        lambda: with_add_ons(errors.SCENARIOS["kubeadm"][0](), CILIUM),
+        errors.MINOR,
+    ),
+    "rollback-groups": (errors.SCENARIOS["groups"][0], Target(kubernetes="1.36.1")),
     **errors.SCENARIOS,
     "asg": (
         partial(AwsCluster, "control-plane", "worker", **errors.SMALL, control_planes=2),
@@ -39,6 +68,7 @@ SCENARIOS = {
     ),
 }
 CHANGES = {
+    "stop-member": ("stop-machine",),
     "stop": ("stop",),
     "reboot": ("reboot",),
     "defragment": ("defragment",),
@@ -60,7 +90,25 @@ SLOW_SECONDS, RETRY_SECONDS = 8.0, 5.0
 """The duration of a slow call, and the time for which pawl may retry after it."""
 FIELDS = {"etcd member list": "members", "load balancer": "balancer", "API": "api_servers"}
 FIELDS |= {"nodes": "nodes", "machines": "groups"}
-CALLS = {"pods": "pods_on", "volumes": "read_volumes", "machines": "describe"}
+PORTS = (
+    "observer",
+    "kube",
+    "hosts",
+    "runtime",
+    "kubeadm",
+    "etcd",
+    "balancer",
+    "workloads",
+    "hooks",
+    "add_ons",
+    "pod_network",
+)
+MIN_SLOW_SECONDS = 0.12
+"""The simulated duration from which a call counts as slow. A poll takes 0.1 s."""
+Point = tuple[str, int]
+"""The nth call of a method in a run, or ("gate", n) for the gate's nth read."""
+BEFORE_GATE = ("gate", 0)
+CALLS = {"add-on": "read", "pods": "pods_on", "volumes": "read_volumes", "machines": "describe"}
 Fault = tuple[str, str]
 """A kind of fault, and the source or hazard to which it applies."""
 
@@ -78,7 +126,11 @@ def faults(world: World, effect: Effect, node: str) -> Iterator[Fault]:
     if "kube-apiserver" in down and len(world.balancer) > 1:
         sources += ["API", "load balancer"]
         hazards.append("server")
-    is_restarted = name == "reboot" or not down.isdisjoint({"kubelet", "containerd"})
+    is_restarted = (
+        name == "reboot"
+        or host.startswith("after_drain ")
+        or not down.isdisjoint({"kubelet", "containerd"})
+    )
     if node and (name == "retire-machine" or (is_restarted and "kube-apiserver" not in units)):
         # pawl does not drain the only node of a cluster.
         sources += ["nodes", "pods"] if len(world.nodes) > 1 else ["nodes"]
@@ -91,6 +143,9 @@ def faults(world: World, effect: Effect, node: str) -> Iterator[Fault]:
         hazards.append("opt-out")
     sources += ["machines"] * (name in ("publish", "retire-machine"))
     sources += ["nodes"] * (name == "delete-node")
+    sources += ["machines"] * (name in ("stop-member", "remove-from-balancer"))
+    if name in ("kubeadm-upgrade", "install-add-on"):
+        sources.append("nodes" if node else "add-on")
     yield from (("unreadable", source) for source in sources)
     # An empty list of pods or volumes is a valid answer.
     yield from (("empty", source) for source in sources if source in FIELDS)
@@ -141,30 +196,45 @@ class Intercepted:
 
 
 class Case:
-    """One run with one fault, which begins in the gate's nth read, or before the gate for 0."""
+    """One run with one fault, which begins at a point."""
 
     READS = ("refresh", "uptime", *CALLS.values())
 
     def __init__(
-        self, cluster: SimCluster, plan: Plan, effect: Effect, fault: Fault, nth: int
+        self, cluster: SimCluster, plan: Plan, effect: Effect, fault: Fault, point: Point
     ) -> None:
         self._cluster, self._world, self._plan = cluster, cluster.world, plan
-        self._effect, (self._kind, self._subject), self._reads_left = effect, fault, nth
+        self._effect, (self._kind, self._subject), self._point = effect, fault, point
         self._node = node_of(plan, effect)
         self._task: object = None
         self._stop, self._problems = StopRequest(), list[str]()
+        self._calls, self._slow_calls = Counter[str](), dict[str, int]()
         self.changes_before: int | None = None
         """The number of changes before the fault, or None if the action came first."""
 
+    @property
+    def points(self) -> list[Point]:
+        """Return the points that preceded the action, with the last slow call of each method."""
+        return [*self._slow_calls.items(), *(("gate", n) for n in range(self._calls["gate"] + 1))]
+
     async def before(self, effect: Effect) -> None:
-        if effect == self._effect and self._task is None:
+        if self._task is not None or effect.step != self._effect.step:
+            return
+        if effect == self._effect:
             self._task = asyncio.current_task()
-            if not self._reads_left:
+            if self._point == BEFORE_GATE:
                 await self._inject()
+            elif self.changes_before is not None:
+                self._stop_after(RETRY_SECONDS)
+        elif effect.name in CHANGES:
+            self._slow_calls.clear()
 
     async def after(self, effect: Effect) -> None:
         if effect == self._effect and self.changes_before is None:
-            raise Crash  # The gate makes fewer reads.
+            raise Crash  # This run only finds the points.
+
+    def _stop_after(self, seconds: float) -> None:
+        asyncio.get_running_loop().call_later(seconds, self._stop.request, "End of the case.")
 
     async def _intercept(self, method: str, call: Callable[[], Any]) -> Any:
         is_distorted = self.changes_before is not None and self._kind != "hazard"
@@ -173,12 +243,25 @@ class Case:
         is_foreign = is_distorted and (self._kind, self._subject) == ("foreign", "machines")
         if is_foreign and method in ("hold", "restore", "surge"):
             self._problems.append(f"{method} changed the group of another cluster")
+        began = self._world.now
         answer = await call()
         if method in self.READS and asyncio.current_task() is self._task:
-            self._reads_left -= 1
-            if not self._reads_left:
-                await self._inject()  # The answer is outdated when it arrives.
+            method = "gate"
+        elif (
+            self._task is None and self._world.now - began >= MIN_SLOW_SECONDS and self._has_begun()
+        ):
+            self._slow_calls[method] = self._calls[method] + 1
+        else:
+            method = ""
+        self._calls[method] += 1
+        if (method, self._calls[method]) == self._point:
+            await self._inject()  # The answer is outdated when it arrives.
         return distort(answer, self._kind, self._subject) if is_distorted else answer
+
+    def _has_begun(self) -> bool:
+        return any(
+            getattr(e, "step", "") == self._effect.step for e in self._cluster.journal.entries[::-1]
+        )
 
     async def _inject(self) -> None:
         await asyncio.sleep(0.5)  # Concurrent requests have already passed their gates.
@@ -189,7 +272,7 @@ class Case:
             return pause(self._cluster)
         self._cause_hazard()
         await asyncio.sleep(SLOW_SECONDS)
-        asyncio.get_running_loop().call_later(RETRY_SECONDS, self._stop.request, "End of the case.")
+        self._stop_after(RETRY_SECONDS if self._task else 60.0)
 
     def _cause_hazard(self) -> None:
         world, host = self._world, self._effect.target.partition("/")[0]
@@ -216,7 +299,7 @@ class Case:
     async def run(self) -> list[str]:
         """Run the step, and return the safety properties that it violated."""
         cluster, session = self._cluster, self._cluster.session()
-        for port in ("observer", "kube", "hosts", "workloads"):
+        for port in (p for p in PORTS if getattr(session, p)):
             setattr(session, port, Intercepted(getattr(session, port), self._intercept))
         session.groups = {n: Intercepted(d, self._intercept) for n, d in session.groups.items()}
         try:
@@ -225,9 +308,8 @@ class Case:
                 self._problems.append(ended.why)
         except* (Crash, Fenced):
             pass
-        assert self._task is not None, f"{self._effect} was not reached"
         if self.changes_before is None:
-            return []
+            return ["the fault was not injected"]
         await asyncio.sleep(3600.0)
         self._world.advance()
         return [*self._problems, *self._world.violations, *self._check()]
@@ -248,6 +330,17 @@ class Case:
         steps = self._plan.steps
         done = {s.id for s in steps if view.step(s.id).done and not view.skips(s.action)}
         begun = {s.action.node for s in steps if view.step(s.id).attempts and s.id not in done}
+        node = world.nodes.get(self._node)
+        is_gone = self._kind == "kill" or self._subject == "takeover"
+        # A machine in a group has no watchdog that could end its drain.
+        if (
+            effect.name in ("evict", "restart")
+            and node
+            and not (is_gone and world.hosts[node.host].group)
+        ):
+            begun -= {p.node for d in world.pods.deployments for p in world.pods.pods_of(d)} & {
+                node.name
+            }
         for node in world.nodes.values():
             if (
                 node.name not in begun
@@ -256,8 +349,14 @@ class Case:
             ):
                 yield f"node {node.name} accepts no pods"
         is_performed = any(map(self._is_action, world.changes[self.changes_before :]))
-        if effect.step in done and not is_performed and effect.name != "delete-node":
-            yield "the journal reports a step as done without its action"
+        built = report.build(self._plan, self._cluster.journal.events(RUN), None)
+        is_done = any(s.id == effect.step and s.state == "done" for s in built.steps)
+        claims_success = built.verdict.ok or " completed with" in built.verdict.summary
+        if not is_performed and effect.name != "delete-node":
+            if claims_success or (is_done and effect.step in done):
+                yield f"the report claims success without the action: {built.verdict.summary}"
+            if self._kind == "fail" and built.verdict.ok is not False:
+                yield f"the report omits the failure: {built.verdict.summary}"
 
     def _is_action(self, change: Change) -> bool:
         name, target = self._effect.name, self._effect.target
@@ -273,25 +372,38 @@ async def sweep(scenario: str, *, exhaustive: bool) -> list[str]:
     """Run the cases of a scenario, and return a message for each violation.
 
     Args:
-        exhaustive: Whether to test every action and every read. Otherwise, only the first action of
+        exhaustive: Whether to test every action and point. Otherwise, only the first action of
             each kind is tested, with faults that begin before its gate.
     """
     make, target = SCENARIOS[scenario]
     cluster = make()
+    cluster.world.uid = "kube-system-uid"
     plan, problems, kinds = build_plan(cluster, target), [], set()
-    async for start, effect in errors.healthy_effects(cluster, plan):
-        if effect.name not in CHANGES:
+    if scenario.startswith("rollback-"):
+        await complete(cluster, plan, "upgrade")
+        options = await find_rollback_options(cluster.session(), "upgrade")
+        furthest = [path for path in options.paths if not path.restores][-1]
+        options = replace(options, paths=(furthest,))
+        plan = (await prepare_rollback(options, cluster.session())).plan
+    outcome = "failed" if scenario == "stop-member" else "done"
+    async for start, effect in errors.healthy_effects(cluster, plan, outcome):
+        if effect.name not in CHANGES or (outcome == "failed" and effect.name != scenario):
             continue
         applicable = tuple(faults(start.restore().world, effect, node_of(plan, effect)))
         if (effect.name, applicable) in kinds and not exhaustive:
             continue
         kinds.add((effect.name, applicable))
+        survey = Case(start.restore(), plan, effect, ("", ""), ("never", 0))
+        if exhaustive:
+            await survey.run()
+        # The steps of one kind make the same calls on every host.
+        kind = (plan.step(effect.step).action.kind, effect.name, applicable)
+        points = [p for p in survey.points if p[0] == "gate" or (kind, p[0]) not in kinds]
+        kinds.update((kind, method) for method, _ in points)
         for fault in applicable:
-            for nth in range(100 if exhaustive and fault[0] == "hazard" else 1):
-                case = Case(start.restore(), plan, effect, fault, nth)
-                label = f"{effect.step}: {effect.name} {effect.target}, {' '.join(fault)} at {nth}"
+            for point in points if fault[0] == "hazard" else [BEFORE_GATE]:
+                case = Case(start.restore(), plan, effect, fault, point)
+                label = f"{effect.step}: {effect.name} {effect.target}, {fault} at {point}"
                 problems += [f"{label}: {problem}" for problem in await case.run()]
-                if case.changes_before is None:
-                    break
     assert kinds, "the scenario has no destructive action"
     return problems
