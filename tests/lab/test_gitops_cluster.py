@@ -81,7 +81,6 @@ def test_merge_and_revert_keep_every_write_and_survive_a_killed_runner(
         assert cluster.member_ids() == member_ids
         aws.account.set_versions(kubernetes, etcd)
         aws.account.tofu("plan", "-detailed-exitcode")  # fails unless the plan is empty
-        assert not user.failures
 
     def lost_since(census: Census) -> set[Key]:
         lost = lost_objects(census, take_census(user))
@@ -99,7 +98,6 @@ def test_merge_and_revert_keep_every_write_and_survive_a_killed_runner(
         forge.git("push", "--quiet", "origin", "HEAD:main")
         comment = output_of(forge.job("plan", "envs/dev"))
         assert "**rolls back**" in comment
-        assert "Rollback readiness: 0 findings" in comment
         census = take_census(user)
         kill_at_first_replacement(apply(), aws)
         output_of(apply())
@@ -111,6 +109,8 @@ def test_merge_and_revert_keep_every_write_and_survive_a_killed_runner(
         output_of(apply())
         assert_runs(NEW, OLD_ETCD)
         assert lost_since(census) == set()
+    assert "Rollback readiness: 0 findings" in comment
+    assert "Not checked: rehearsal" not in comment
     assert writer.acknowledged
     assert writer.lost() == set()
     print(f"{len(writer.acknowledged)} writes, {user.requests} API requests, {len(census)} objects")

@@ -5,12 +5,16 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from pawl.app.check import waivers
 from pawl.app.gitops.applying import apply_merged
 from pawl.app.gitops.desired_plan import plan_for_versions
 from pawl.app.gitops.proposing import propose
 from pawl.app.run import abort
 from pawl.core.model.errors import Refused
+from pawl.core.model.waivers import Waiver
+from pawl.core.report.proposal import render_comment
 from pawl.infra.git import Git
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.journal import MemoryJournal
@@ -94,3 +98,30 @@ async def test_aborted_rollback_is_not_restarted(tmp_path: Path) -> None:
     await abort(dev.repo.session("dev", dev.cluster), why="Wrong cause", by="ana")
     with pytest.raises(Refused, match="ana aborted run"):
         await dev.job()
+
+
+@virtual
+async def test_comment_lists_readiness_findings_that_block_until_waived(tmp_path: Path) -> None:
+    dev, file = Environment(tmp_path, "1.33.4"), tmp_path / "waivers.yaml"
+    config = dev.cluster.config
+    dev.cluster.config = replace(config, findings=replace(config.findings, waivers=str(file)))
+    await dev.job("1.34.3")
+    dev.cluster.world.manifests.append(
+        {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceClass", "metadata": {"name": "gpu"}}
+    )
+    with pytest.raises(Refused, match="B002 DeviceClass gpu"):
+        await dev.job("1.33.4")
+    comment = render_comment(await propose(dev.repo.session("dev", dev.cluster), "dev"))
+    assert all(text in comment for text in ("Do not merge", "DeviceClass gpu", "waivers file"))
+
+    waiver = Waiver(
+        code="PAWL-B002",
+        subject="DeviceClass gpu",
+        owner="ana",
+        expires="2099-01-01",
+        reason="unused",
+    )
+    waivers.add(file, waiver, "2026-01-01")
+    comment = render_comment(await propose(dev.repo.session("dev", dev.cluster), "dev"))
+    assert all(text in comment for text in ("readiness: 1 finding", "DeviceClass gpu"))
+    assert await dev.job() == {"1.33.4"}

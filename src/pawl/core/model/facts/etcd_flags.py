@@ -63,7 +63,7 @@ TRANSITION_MINOR = Minor(3, 6)
 """The only etcd minor version that accepts both the experimental flags and their replacements."""
 DOWNGRADE_FLAG = "--next-cluster-version-compatible"
 """Lets etcd 3.4 start on the data of 3.5 (https://etcd.io/docs/v3.5/downgrades/downgrade_3_5/).
-It must remain after the downgrade, because a restart replays the 3.5 cluster version from the
+It must remain after the downgrade, because a restart can replay the 3.5 cluster version from the
 write-ahead log. etcd 3.5 rejects it."""
 _DOWNGRADE_FLAG_SINCE = Version.parse("3.4.32")
 INITIAL_CLUSTER, INITIAL_CLUSTER_STATE = "--initial-cluster", "--initial-cluster-state"
