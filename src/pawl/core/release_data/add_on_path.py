@@ -52,10 +52,10 @@ def find_path(
         available: The releases that can be installed.
         goal: The release to end with, which must be newer than `installed`.
     """
-    newer = sorted(
-        {v for v in available if installed < v <= (goal or v)},
-        key=lambda v: (v.minor_line, -v.patch, v.pre),
-    )
+    newest_patches = {
+        (v.minor_line, addon.row(v)): v for v in sorted(available) if installed < v <= (goal or v)
+    }
+    newer = sorted(newest_patches.values(), key=lambda v: (v.minor_line, -v.patch))
     rows = {version: addon.row(version) for version in (installed, *newer)}
     last = len(minors) - 1
 
