@@ -142,7 +142,8 @@ def _reverted_add_ons(plan: Plan, state: ClusterState) -> set[str]:
     after = state
     for step in plan.steps:
         after = step.action.after(after)
-    return {each.workload for each in state.add_ons if after.add_on(each.workload) != each}
+    reverted = [each for each in state.add_ons if after.add_on(each.workload) != each]
+    return {name for a in reverted for name in (a.helm.workloads if a.helm else (a.workload,))}
 
 
 def _with_owners(
