@@ -62,7 +62,10 @@ def upgrade_manually(aws: ImmutableCluster, kubectl: Path, *, drain: bool) -> fl
     names = {tag["Value"]: i for i, found in aws.instances().items() for tag in found["Tags"]}
     with closing(Prober(lab.spec, lab.pki)) as client:
         for index, member in enumerate(m for m in lab.dir.machines() if m.has_etcd):
-            run(aws.account.module / "stop", names[f"{lab.name}-etcd-{index}"])
+            ids = [names[f"{lab.name}-etcd-{index}"]]
+            aws.ec2.stop_instances(InstanceIds=ids)
+            polls = {"Delay": 1, "MaxAttempts": 120}
+            aws.ec2.get_waiter("instance_stopped").wait(InstanceIds=ids, WaiterConfig=polls)
             attachments = ("aws_volume_attachment", "aws_network_interface_attachment")
             targets = (f"-target={kind}.etcd[{index}]" for kind in ("aws_instance", *attachments))
             aws.account.tofu("apply", "-auto-approve", *targets)

@@ -22,12 +22,10 @@ MODULE = Path(__file__).with_name("module")
 
 
 def copy_module(directory: Path, *, real_provider: bool = False) -> None:
-    """Copy the Terraform module. Its `stop` script gets the lab's interpreter, which has boto3."""
+    """Copy the lab's Terraform module for the real provider or its substitute."""
     shutil.copytree(MODULE, directory, dirs_exist_ok=True)
     if real_provider:
         shutil.copy(MODULE.with_name("real_scaling.tf"), directory / "group" / "scaling.tf")
-    _, script = (MODULE / "stop").read_text().split("\n", 1)
-    write(directory / "stop", f"#!{sys.executable}\n{script}", 0o755)
 
 
 class Account:

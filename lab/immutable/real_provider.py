@@ -37,7 +37,7 @@ def install() -> Path:
     return next(root.glob(pattern))
 
 
-class RealProvider(grpc.GenericRpcHandler):
+class RealProvider(grpc.GenericRpcHandler):  # type: ignore[misc]
     """Starts the provider for the root module in `module`, against $AWS_ENDPOINT_URL."""
 
     def __init__(self, binary: Path, module: Path) -> None:
