@@ -14,7 +14,7 @@ from pawl.core.model.errors import PawlError, StepFailed, Unreachable
 from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.ports.groups import Gate
-from pawl.infra.processes import DetachedRunner, capture
+from pawl.infra.processes import LOCAL, Processes
 
 _ARGUMENT = re.compile(r"[\w/][\w.:@+/-]*")
 """The values that may replace a placeholder. They cannot be read as an option or as shell code."""
@@ -27,10 +27,15 @@ class GroupCommands:
     """
 
     def __init__(
-        self, group: GroupConfig, directory: Path, work_dir: Path, environment: Mapping[str, str]
+        self,
+        group: GroupConfig,
+        directory: Path,
+        work_dir: Path,
+        environment: Mapping[str, str],
+        processes: Processes = LOCAL,
     ) -> None:
         self._group, self._directory, self._environment = group, directory, environment
-        self._runner = DetachedRunner(work_dir / "command.log")
+        self._capture, self._runner = processes.capture, processes.runner(work_dir / "command.log")
         self._read_log = work_dir / "list.log"
 
     async def publish(self, version: str, gate: Gate) -> None:
@@ -64,7 +69,7 @@ class GroupCommands:
     async def read(self, argv: Sequence[str]) -> str:
         """Run a read-only command and return its stdout. Raise `Unreachable` if it fails."""
         with self._errors_as(Unreachable, argv), anyio.fail_after(self._group.timeout):
-            result = await capture(argv, self._environment, directory=self._directory)
+            result = await self._capture(argv, self._environment, directory=self._directory)
         if result.returncode:
             self._read_log.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
             write_atomic(self._read_log, (result.stdout + result.stderr).encode())

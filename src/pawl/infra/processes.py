@@ -13,10 +13,10 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, Any, NamedTuple
 
 import anyio
 
@@ -113,6 +113,16 @@ class DetachedRunner:
         return open(
             os.open(self.log, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600), "a+", encoding="utf-8"
         )
+
+
+class Processes(NamedTuple):
+    """The functions with which a driver runs read-only commands and changes."""
+
+    capture: Callable[..., Awaitable[subprocess.CompletedProcess[str]]]
+    runner: Callable[[Path], DetachedRunner]
+
+
+LOCAL = Processes(capture, DetachedRunner)
 
 
 def _start(

@@ -34,6 +34,7 @@ from pawl.simulator.world import Change, World
 from support.sim import errors
 from support.sim.add_ons import CILIUM, with_add_ons
 from support.sim.aws import AwsCluster
+from support.sim.group_processes import DELAYS, ProcessCluster
 from support.sim.group_runs import complete, target_for
 from support.sim.groups import grouped
 from support.sim.harness import RUN, Crash, build_plan, pause, run_plan
@@ -62,6 +63,13 @@ SCENARIOS = {
     ),
     "rollback-groups": (errors.SCENARIOS["groups"][0], Target(kubernetes="1.36.1")),
     **errors.SCENARIOS,
+    **{
+        driver: (
+            partial(ProcessCluster, driver, **errors.SMALL, control_planes=2),
+            Target(kubernetes="1.36.1", etcd="3.6.14"),
+        )
+        for driver in ("command", "terraform")
+    },
     "asg": (
         partial(AwsCluster, "control-plane", "worker", **errors.SMALL, control_planes=2),
         Target(kubernetes="1.36.1"),
@@ -76,7 +84,7 @@ CHANGES = {
     "evict": ("evict",),
     "restart": ("restart",),
     "publish": ("publish",),
-    "retire-machine": ("remove-machine",),
+    "retire-machine": ("remove-machine", "stop-machine"),
     "delete-node": ("delete-node",),
     "remove-from-balancer": ("remove-from-balancer",),
     "run-hook": ("run-hook",),
@@ -102,6 +110,7 @@ PORTS = (
     "hooks",
     "add_ons",
     "pod_network",
+    "delays",
 )
 MIN_SLOW_SECONDS = 0.12
 """The simulated duration from which a call counts as slow. A poll takes 0.1 s."""
@@ -157,7 +166,8 @@ def faults(world: World, effect: Effect, node: str) -> Iterator[Fault]:
 def _foreign(item: Any) -> Any:
     """Return a fact with the identifiers of another cluster."""
     if isinstance(item, Group):
-        return replace(item, machines=tuple(map(_foreign, item.machines)))
+        identity = item.identity and f"other-{item.identity}"
+        return replace(item, identity=identity, machines=tuple(map(_foreign, item.machines)))
     if isinstance(item, Node):
         return Node(name=f"other-{item.name}", kubelet=item.kubelet, ready=True)
     names = ["member_id"] if hasattr(item, "member_id") else ["id", "name", "host"]
@@ -198,7 +208,7 @@ class Intercepted:
 class Case:
     """One run with one fault, which begins at a point."""
 
-    READS = ("refresh", "uptime", *CALLS.values())
+    READS = ("refresh", "uptime", *CALLS.values(), *DELAYS)
 
     def __init__(
         self, cluster: SimCluster, plan: Plan, effect: Effect, fault: Fault, point: Point
@@ -207,6 +217,7 @@ class Case:
         self._effect, (self._kind, self._subject), self._point = effect, fault, point
         self._node = node_of(plan, effect)
         self._task: object = None
+        self._earlier_changes = len(cluster.world.changes)
         self._stop, self._problems = StopRequest(), list[str]()
         self._calls, self._slow_calls = Counter[str](), dict[str, int]()
         self.changes_before: int | None = None
@@ -245,7 +256,11 @@ class Case:
             self._problems.append(f"{method} changed the group of another cluster")
         began = self._world.now
         answer = await call()
-        if method in self.READS and asyncio.current_task() is self._task:
+        if method in DELAYS and any(
+            map(self._is_action, self._world.changes[self._earlier_changes :])
+        ):
+            method = ""  # The driver reads the result of the action.
+        elif method in self.READS and asyncio.current_task() is self._task:
             method = "gate"
         elif (
             self._task is None and self._world.now - began >= MIN_SLOW_SECONDS and self._has_begun()
@@ -299,7 +314,7 @@ class Case:
     async def run(self) -> list[str]:
         """Run the step, and return the safety properties that it violated."""
         cluster, session = self._cluster, self._cluster.session()
-        for port in (p for p in PORTS if getattr(session, p)):
+        for port in (p for p in PORTS if getattr(session, p, None)):
             setattr(session, port, Intercepted(getattr(session, port), self._intercept))
         session.groups = {n: Intercepted(d, self._intercept) for n, d in session.groups.items()}
         try:
@@ -389,6 +404,8 @@ async def sweep(scenario: str, *, exhaustive: bool) -> list[str]:
     async for start, effect in errors.healthy_effects(cluster, plan, outcome):
         if effect.name not in CHANGES or (outcome == "failed" and effect.name != scenario):
             continue
+        if isinstance(cluster, ProcessCluster) and effect.name not in ("publish", "retire-machine"):
+            continue  # The other scenarios cover the actions that no driver performs.
         applicable = tuple(faults(start.restore().world, effect, node_of(plan, effect)))
         if (effect.name, applicable) in kinds and not exhaustive:
             continue

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from pawl.core.adapters.command_output import save_output
 from pawl.core.model.errors import PASSWORD, StepFailed, Temporary, Unreachable
 from pawl.core.model.settings.terraform import TerraformConfig
-from pawl.infra.processes import GRACE_SECONDS, DetachedRunner, capture
+from pawl.infra.processes import GRACE_SECONDS, LOCAL, Processes
 from pawl.infra.terraform.plan import TerraformPlan, parse_plan
 from pawl.infra.terraform.preview import skippable_changes
 
@@ -63,6 +63,7 @@ class Terraform:
         work_dir: Path,
         environment: Mapping[str, str] = os.environ,
         grace: float = GRACE_SECONDS,
+        processes: Processes = LOCAL,
     ) -> None:
         self._command = (*config.command, f"-chdir={config.directory}")
         self.directory = Path(config.directory)
@@ -75,7 +76,7 @@ class Terraform:
         self.name = Path(config.command[0]).name
         self._work_dir, self._grace = work_dir, grace
         self._acknowledged = config.acknowledged
-        self.applies = DetachedRunner(work_dir / "apply.log")
+        self._capture, self.applies = processes.capture, processes.runner(work_dir / "apply.log")
         self._variables: list[str] = []
         """The `-var` and `-var-file` options of the most recent plan."""
         self._saved: tuple[int, Path] | None = None
@@ -213,7 +214,7 @@ class Terraform:
         """Run a Terraform command that does not change infrastructure and return its stdout."""
         argv = (*self._command, *arguments)
         try:
-            result = await capture(argv, self.environment, grace=self._grace)
+            result = await self._capture(argv, self.environment, grace=self._grace)
         except OSError as error:
             raise Unreachable(
                 f"cannot start {self._command[0]} ({error.strerror}): install it, or set its path "

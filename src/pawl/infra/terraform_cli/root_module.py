@@ -18,6 +18,7 @@ from pawl.core.model.errors import StepFailed
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.settings.terraform import TerraformConfig
+from pawl.infra.processes import LOCAL, Processes
 from pawl.infra.terraform import variables
 from pawl.infra.terraform.machines import digest, with_machines
 from pawl.infra.terraform.plan import TerraformPlan
@@ -46,6 +47,7 @@ class RootModule:
         config: Config,
         state_dir: Path,
         environment: Mapping[str, str] = os.environ,
+        processes: Processes = LOCAL,
     ) -> None:
         sections = (config.gitops.terraform, *(g.terraform for g in config.groups))
         entries = tuple(entry for s in sections if s for entry in s.acknowledged)
@@ -54,13 +56,14 @@ class RootModule:
         self.groups = [g for g in config.groups if g.terraform and g.terraform.root == settings]
         self.selected: dict[str, str] = {}
         self.is_merged = False
+        self._processes = processes
         self.reader = self.terraform(state_dir / "terraform")
         self._lock = asyncio.Lock()
         self._plans: dict[str, tuple[float, TerraformPlan]] = {}
 
     def terraform(self, work_dir: Path) -> Terraform:
         """Return a runner with its own saved plan and apply log."""
-        return Terraform(self._settings, work_dir, self._environment)
+        return Terraform(self._settings, work_dir, self._environment, processes=self._processes)
 
     async def plan(self, values: Values, state: str, *flags: str) -> TerraformPlan:
         """Return a read-only plan with the cluster's machines. `state` is the pulled state."""

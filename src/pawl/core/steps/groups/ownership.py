@@ -52,7 +52,7 @@ async def belongs_to_cluster(ctx: Context, group: Group) -> Verdict:
         )
     else:  # The group is scaled to zero, or all of its machines have been replaced.
         nodes = {n for n, (_, pool, _) in ctx.plan.source.placement.items() if pool == group.name}
-        nodes -= set(deleted.values())
+        nodes = (nodes | ctx.view().successors) - set(deleted.values())
         has_nodes = any(n.ready and not n.host and n.name in nodes for n in state.nodes)
         has_deleted_all = max(len(group.active), len(progress.known), 1) <= len(deleted)
         is_own = not has_nodes and (has_deleted_all or (group.role == "worker" and bool(identity)))
