@@ -86,6 +86,24 @@ kind: PodDisruptionBudget
 metadata: {name: single}
 spec: {minAvailable: 1, selector: {matchLabels: {app: single}}}
 """
+UNPUBLISHED_IMAGE = "127.0.0.1:1/database"
+"""An image without a registry. A node's status lists it with a tag, so pawl needs a test pod."""
+DATABASE = """
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: database, namespace: kube-system}
+spec:
+  selector: {matchLabels: {app: database}}
+  template:
+    metadata: {labels: {app: database}}
+    spec:
+      securityContext: {runAsNonRoot: true, runAsUser: 999, seccompProfile: {type: RuntimeDefault}}
+      containers:
+      - name: database
+        image: %s
+        imagePullPolicy: IfNotPresent
+        securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+"""
 CNI = """
 apiVersion: apps/v1
 kind: DaemonSet
@@ -229,3 +247,42 @@ def test_slow_stateful_set_and_single_replica_keep_serving_while_all_workers_are
     assert {metadata["labels"]["app"] for metadata in kept} == {"cni"}
     assert set(WORKERS) <= set(run.done("test-network"))
     assert "Not checked on" not in pawl("report")
+
+
+def test_only_pod_is_not_evicted_until_its_destination_has_its_image(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    def provide_image(worker: str) -> None:
+        names = (f"registry.k8s.io/pause:{PAUSE}", f"{UNPUBLISHED_IMAGE}:latest")
+        cluster.ssh(worker, "ctr", "-n", "k8s.io", "images", "tag", "--force", *names)
+
+    def ready_on(worker: str) -> bool:
+        fields = "jsonpath={..nodeName},{..containerStatuses[0].ready}"
+        found = kubectl(cluster, "get", "pods", "-A", "-l", "app=database", "-o", fields)
+        return found.strip() == f"{worker},true"
+
+    provide_image("worker-1")
+    kubectl(cluster, "cordon", "worker-2")
+    cluster.write("cp-1", "/root/database.yaml", DATABASE % UNPUBLISHED_IMAGE)
+    kubectl(cluster, "apply", "-f", "/root/database.yaml")
+    eventually("the database is Ready", lambda: ready_on("worker-1"))
+    kubectl(cluster, "uncordon", "worker-2")
+    hook = {"name": "noop", "when": "after_drain", "run_on": "host", "command": ["true"]}
+    pawl = initialized_pawl(cluster.lab, tmp_path, hooks=[hook])
+    pawl.plan_maintenance("--hook", "noop", "--node", "worker-1")
+
+    run = PawlRun(pawl, "--no-probe")
+    assert run.until(lambda e: e["event"] == "run-ended")["outcome"] == "paused", run.diagnostics()
+    assert run.finish() != 0
+    assert f"worker-2 cannot get its images: {UNPUBLISHED_IMAGE}" in run.why()
+    assert ready_on("worker-1")
+    assert not run.done("evict")
+
+    provide_image("worker-2")
+    run = PawlRun(pawl, "--no-probe")
+    assert run.finish() == 0, run.diagnostics()
+    assert ready_on("worker-2")
+    assert kubectl(cluster, "get", "pods", "-A", "-l", "pawl.dev/image-check", "-o", "name") == ""
+    events = kubectl(cluster, "-n", "kube-system", "get", "events").splitlines()
+    reasons = {line.split()[2] for line in events if "pod/pawl-image-check-" in line}
+    assert reasons & {"Pulled", "Started"} == {"Pulled"}

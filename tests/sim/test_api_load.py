@@ -42,4 +42,5 @@ async def test_draining_a_node_needs_no_cluster_wide_list(tmp_path: Path, strate
     assert (two, six) == (2, 6)
     assert few[PATHS["Pod"]], "the run sent no requests to the API"
     more = {path: n - few[path] for path, n in many.items()}
+    assert more.pop("/apis") <= 4 * (six - two)  # Discovery of storage systems lists no objects.
     assert {path: n for path, n in more.items() if n > 0} == {}

@@ -277,7 +277,7 @@ async def test_job_whose_pod_never_starts_pauses_the_run() -> None:
     )  # fmt: skip
     result = await run_plan(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
     assert result.outcome == "paused"
-    assert "pod shop/backup-1 belongs to a Job and has not started; delete the pod" in result.why
+    assert "pod shop/backup-1 runs to completion and has not started; delete" in result.why
 
 
 @pytest.mark.parametrize("seconds", [60.0, 20.0])

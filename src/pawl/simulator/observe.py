@@ -246,6 +246,7 @@ def _node(world: World, name: str, pods: int) -> Node:
         taints=tuple(node.taints),
         unschedulable=node.unschedulable,
         cordoned_by=node.cordoned_by,
+        load_balancer_exclusion=node.load_balancer_exclusion,
         scale_down_disabled_by_pawl=node.scale_down_disabled,
         pods=pods,
         volumes_attached=node.volumes,

@@ -15,7 +15,7 @@ import msgspec
 
 from pawl.core.model.errors import CheckExpired, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Host
-from pawl.core.model.kube.facts import Workloads
+from pawl.core.model.kube.facts import StorageItem, Workloads
 from pawl.core.model.version import Minor, Version
 from pawl.core.ports.artifacts import Artifact, ArtifactFile, ProgressCallback, ignore_progress
 from pawl.core.ports.etcd import Hash, MemberRevision, Snapshot
@@ -215,6 +215,9 @@ class SimWorkloads(SimPort):
         world = await self._call_api()
         world.settle()
         return workload_facts(world)
+
+    async def read_storage(self) -> tuple[StorageItem, ...]:
+        return tuple((await self._call_api()).pods.storage)
 
     async def read_volumes(self) -> Workloads:
         facts = workload_facts(await self._call_api())

@@ -76,6 +76,8 @@ def describe_leftovers(plan: Plan, view: RunState, state: ClusterState) -> list[
     if is_unread(state, "nodes"):
         found += [f"node {action.node} may be cordoned" for action in actions if action.node]
     found += [f"node {n.name} is cordoned" for n in state.nodes if markers.is_cordoned_by_pawl(n)]
+    if excluded := [n.name for n in state.nodes if n.load_balancer_exclusion == "pawl"]:
+        found.append(f"the label {markers.LOAD_BALANCER_EXCLUSION} is on {abbreviate(excluded)}")
     if tainted := [node.name for node in state.nodes if markers.has_pawl_taint(node)]:
         found.append(f"pawl's taint is on {abbreviate(tainted)}")
     found += [

@@ -41,8 +41,11 @@ from pawl.core.model.run_state import (
     APPLICATION_HEALTH,
     ENDED,
     GATES,
+    IMAGE_TEST,
     MOVES,
+    PREDECESSOR,
     STARTING,
+    UNHEALTHY_STORAGE,
     WAITING,
     Activity,
     Effect,
@@ -208,7 +211,7 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
                 milestones={
                     k: v
                     for k, v in view.step(event.step).milestones.items()
-                    if k in LASTING_MILESTONES
+                    if k in (*LASTING_MILESTONES, PREDECESSOR, UNHEALTHY_STORAGE, IMAGE_TEST)
                 },
             )
             return _with(view, step)

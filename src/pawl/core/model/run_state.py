@@ -25,6 +25,11 @@ MOVES = ("evict", "restart")
 NODE_BOUND = "node-bound "
 """The prefix of the milestone of a workload that waits for the node. Its value is the expected
 number of Ready pods."""
+PREDECESSOR, UNHEALTHY_STORAGE = "node before drain", "unhealthy storage"
+"""The milestones that describe the step's node and the storage systems before a drain. They are
+kept after the step is done, for the checks of later drains."""
+IMAGE_TEST = "image test"
+"""The milestone of a step that may have created pods to test image pulls. It is kept too."""
 GATES = "metric-checks"
 """The value that is recorded as the initiator of a pause (`paused_by`) when a metric check paused
 the run."""

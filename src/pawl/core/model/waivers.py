@@ -40,12 +40,23 @@ WAIVABLE_EXCEPTIONS = (
     "PAWL-W110",
     "PAWL-W111",
     "PAWL-W117",
+    "PAWL-W126",
+    "PAWL-W127",
     "PAWL-W128",
 )
 """Finding codes that can be waived although they start with one of `UNWAIVABLE_PREFIXES`. The
 operator may know more about a host or binary than pawl can observe, and a workload's owner decides
 which pods and data may be lost."""
-DATA_LOSS_CODES = ("PAWL-G017", "PAWL-G018", "PAWL-G032", "PAWL-W000", "PAWL-W105", "PAWL-W106")
+DATA_LOSS_CODES = (
+    "PAWL-G017",
+    "PAWL-G018",
+    "PAWL-G032",
+    "PAWL-W000",
+    "PAWL-W105",
+    "PAWL-W106",
+    "PAWL-W126",
+    "PAWL-W127",
+)
 """The findings whose waiver lets a run delete pods or data permanently. A waiver of PAWL-W000 does
 so by skipping the search for local volumes."""
 UNUSED, EXPIRED = "PAWL-K004", "PAWL-K005"

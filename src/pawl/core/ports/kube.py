@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
+from pawl.core.model.conditions import Verdict
 from pawl.core.model.facts.cluster import Taint
 
 if TYPE_CHECKING:
@@ -165,6 +166,22 @@ class Kube(Protocol):
 
     async def set_scale_down(self, node: str, *, disabled: bool) -> None:
         """Keep the Cluster Autoscaler from deleting the node, or restore the node's own setting."""
+        ...
+
+    async def set_load_balancer_exclusion(self, node: str, *, excluded: bool) -> None:
+        """Add or remove pawl's exclusion label. A label with another value is never changed."""
+        ...
+
+    async def test_images(
+        self, pod: str, node: str, seconds: float, on_poll: Callable[[], None]
+    ) -> Verdict:
+        """Check that a node has the images of a pod ("namespace/name"), or pulls them within
+        `seconds`. The result is unknown if no test pod is admitted or the pull takes longer.
+        `on_poll` can end the test by raising an exception."""
+        ...
+
+    async def delete_image_tests(self) -> None:
+        """Delete the test pods that an interrupted `test_images` has left."""
         ...
 
     async def taint(self, node: str, taint: Taint) -> None:

@@ -27,6 +27,7 @@ REVERTING_EFFECTS: dict[str, tuple[str, ...]] = {
     "cordon": ("uncordon", "delete-node"),
     "disable-scale-down": ("restore-scale-down", "uncordon", "delete-node"),
     "leave-load-balancers": ("return-to-load-balancers", "delete-node"),
+    "exclude-from-load-balancers": ("include-in-load-balancers", "delete-node"),
     "taint": ("untaint", "delete-node"),
     "stop": ("start", "recover"),
     "hold-group": ("restore-group",),

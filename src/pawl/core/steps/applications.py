@@ -48,16 +48,24 @@ async def wait_for_applications(ctx: Context, *, outages_only: bool = False) -> 
     return has_waited
 
 
-def pause_for(ctx: Context, regressions: Sequence[Regression]) -> NoReturn:
-    """Pause the run with regressions that the operator can accept, and raise `Interrupted`."""
+def pause_for(
+    ctx: Context, regressions: Sequence[Regression], *, before_drain: bool = False
+) -> NoReturn:
+    """Pause the run with regressions that the operator can accept, and raise `Interrupted`.
+    With `before_drain`, they are problems that a drain would cause, so no step is blamed."""
     ctx.safe_point()  # Keep the reason of an earlier pause.
     ctx.record(RegressionsFound(regressions=tuple(regressions), **ctx.stamp()))
     lines = [r.problem for r in regressions[:MAX_DESCRIBED]]
     if len(regressions) > MAX_DESCRIBED:
         lines.append(f"{len(regressions) - MAX_DESCRIBED} more are affected.")
     details = "".join(f"  - {line}\n" for line in lines)
+    summary = (
+        f"A check before the drain failed:\n{details}To end the run, use `pawl runs abort`."
+        if before_drain
+        else f"The application health check failed:\n{details}{ctx.rollback_advice()}"
+    )
     why = (
-        f"The application health check failed:\n{details}{ctx.rollback_advice()}\n"
+        f"{summary}\n"
         f"To continue instead, fix the cause or accept it with `{accept_command(ctx.run)}`, then "
         "run `pawl run`."
     )

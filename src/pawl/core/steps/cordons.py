@@ -9,7 +9,9 @@ from pawl.core.drain.execution.switchovers import wait_for_operators
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import markers
+from pawl.core.steps.destinations import checked_drain_order
 from pawl.core.steps.node_checks import DRAINED
+from pawl.core.steps.service_load_balancers import record_load_balancers
 
 
 class NodeQuarantined(Exception):
@@ -32,15 +34,17 @@ async def cordon_and_drain(
     Raises:
         NodeQuarantined: The drain stalled and the node was quarantined, as far as the policy
             allows.
-        Interrupted: The drain stalled and the run was paused.
+        Interrupted: The drain stalled or a pod has no destination, and the run was paused.
     """
     if not ctx.has_reached(DRAINED):  # A node with unfinished maintenance must stay cordoned.
         await _watch_cordon(ctx, name, ctx.owner)
     await cordon(ctx, name)
     try:
+        order = await checked_drain_order(ctx, name, will_delete=will_delete)
+        record_load_balancers(ctx, order)
         if will_delete:
             await leave_load_balancers(ctx, name)
-        await drain(ctx, name, node_returns=not will_delete)
+        await drain(ctx, name, order, node_returns=not will_delete)
         await _watch_cordon(ctx, name, "")
     except DrainTimeout as stalled:
         await _watch_cordon(ctx, name, "")
@@ -83,11 +87,13 @@ async def _return_to_load_balancers(ctx: Context, name: str) -> None:
     if node is not None and markers.has_deletion_taint(node):
         async with ctx.effect("return-to-load-balancers", name, on_host=False):
             await ctx.ports.kube.untaint(name, markers.DELETION_TAINT)
+    if node is not None and node.load_balancer_exclusion == "pawl":
+        async with ctx.effect("include-in-load-balancers", name, on_host=False):
+            await ctx.ports.kube.set_load_balancer_exclusion(name, excluded=False)
 
 
 async def uncordon(ctx: Context, name: str) -> None:
-    """Uncordon a node that pawl cordoned, and remove the taint that pawl added to take it out of
-    load balancers."""
+    """Uncordon a node that pawl cordoned, and revert its removal from Service load balancers."""
     await _return_to_load_balancers(ctx, name)
     node = (await observe_nodes(ctx)).node(name)
     # `kubectl uncordon` leaves pawl's annotations on the node.

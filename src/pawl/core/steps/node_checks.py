@@ -11,12 +11,14 @@ from msgspec.structs import replace
 from pawl.core.drain.execution.move_checks import is_deletion_waived, unread_workloads
 from pawl.core.drain.execution.node_markers import observe_nodes, pause_if_repeated
 from pawl.core.drain.planning.local_data import local_data_obstacles
+from pawl.core.drain.planning.replicated_storage import health_obstacles
 from pawl.core.engine.context import Context
 from pawl.core.formats.workloads.collector import BARE
 from pawl.core.model.actions import NodeAction, ReplaceMachine
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.kube.owners import is_custom
 from pawl.core.model.plural import abbreviate, counted
 
@@ -118,22 +120,26 @@ async def new_pods(ctx: Context, node: str) -> list[str]:
 
 
 async def has_no_local_data(ctx: Context, node: str) -> Verdict:
-    """Check that deleting the node's machine destroys no PersistentVolume without a waiver."""
+    """Check that deleting the node's machine destroys no volume or replica without a waiver."""
+    storage = await ctx.ports.workloads.read_storage()
+    for unread in health_obstacles([item for item in storage if item.error]):
+        if not ctx.accepts(unread):
+            return Unknown(unread.sentence())
     try:
         facts = await ctx.ports.workloads.read_volumes()
     except (StepFailed, Unreachable) as error:
         kinds = ("PersistentVolume", "PersistentVolumeClaim")
-        if any(ctx.accepts(unread_workloads(kind, str(error))) for kind in kinds):
-            return HOLDS
-        return Unknown(f"the volumes on {node} could not be read: {error}")
+        if not any(ctx.accepts(unread_workloads(kind, str(error))) for kind in kinds):
+            return Unknown(f"the volumes on {node} could not be read: {error}")
+        facts = Workloads()
     if any(v.local and not v.node_terms for v in facts.volumes):
         workloads = await ctx.workloads()  # Without all pods, a volume can be on any node.
         facts = replace(facts, pods=() if workloads.gaps else workloads.pods)
-    for found in local_data_obstacles(facts, [node]):
+    for found in local_data_obstacles(replace(facts, storage=storage), [node]):
         if not ctx.accepts(found):
             why = (
-                f"{found.code} {found.subject} {found.message} Move the data and delete the "
-                "volume, then run `pawl run`. To keep the node, run `pawl runs abort`."
+                f"{found.code} {found.subject} {found.message} Move the data off the "
+                "node, then run `pawl run`. To keep the node, run `pawl runs abort`."
             )
             return Violated(why, "pause")
     return HOLDS

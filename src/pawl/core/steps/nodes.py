@@ -47,6 +47,8 @@ from pawl.core.steps.executors import performs
 from pawl.core.steps.node_checks import DRAINED, OUTDATED, is_drained, is_registered
 from pawl.core.steps.pod_network import require_pod_network
 from pawl.core.steps.reachability import wait_for_host
+from pawl.core.steps.service_load_balancers import exclude_node
+from pawl.core.steps.storage import wait_for_storage
 
 MAINTAINED = "maintained"
 """The milestone of a step with maintenance that has completed the work that follows the drain."""
@@ -136,6 +138,8 @@ async def drain_and_maintain(ctx: Context, action: NodeAction, *, required: bool
     """Drain the node, run its hooks, and restart its host if the step requires that. See
     `cordon_and_drain` for `required` and the errors."""
     if not ctx.has_reached(DRAINED):
+        if action.drain and not required:
+            await wait_for_storage(ctx, action.node)
         # A hook may repair the boot configuration, which is checked again after the hooks.
         reboots = action.maintenance.reboot == "always" and not action.maintenance.hooks
         await startup.require_restartable(ctx, action.on(ctx.state), reboots=reboots)
@@ -154,7 +158,7 @@ async def drain_with_hooks(
 ) -> None:
     """Drain the node between its drain hooks, unless this step has drained it and it has stayed
     cordoned."""
-    node = ctx.state.node(action.node)
+    node, began = ctx.state.node(action.node), ctx.now()
     if ctx.milestone(DRAINED) in (None, OUTDATED) or (node is not None and not node.unschedulable):
         if node is None or not node.unschedulable or node.cordoned_by != ctx.owner:
             if action.node:
@@ -167,6 +171,7 @@ async def drain_with_hooks(
             await cordon_and_drain(ctx, action.node, will_delete=will_delete, required=required)
         if action.maintenance:
             ctx.reach(DRAINED)
+    await exclude_node(ctx, action.node, began)
     await hooks.run(ctx, action, "after_drain")
 
 

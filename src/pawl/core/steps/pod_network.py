@@ -15,6 +15,7 @@ from pawl.core.drain.execution.node_markers import observe_nodes
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.events import NetworkBaseline, NetworkTested
+from pawl.core.model.facts.markers import IMAGE_CHECK
 from pawl.core.model.outages import Regression
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.pod_network import (
@@ -26,6 +27,7 @@ from pawl.core.model.pod_network import (
     needs_check,
     was_testable,
 )
+from pawl.core.model.run_state import IMAGE_TEST
 from pawl.core.report.pod_network import describe_gaps
 from pawl.core.steps.applications import pause_for
 from pawl.core.steps.cordons import cordon
@@ -111,6 +113,12 @@ async def delete_test_pods(ctx: Context) -> list[str]:
     except (StepFailed, Unreachable) as error:
         if leftovers:
             return [f"Could not delete {abbreviate(leftovers)} in kube-system: {error}"]
+    if any(IMAGE_TEST in step.milestones for step in ctx.view().steps.values()):
+        try:
+            async with ctx.effect("delete-image-tests", IMAGE_CHECK, on_host=False):
+                await ctx.ports.kube.delete_image_tests()
+        except (StepFailed, Unreachable) as error:
+            return [f"Pods with the label {IMAGE_CHECK} may remain: {error}"]
     return []
 
 

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import anyio
 
+from pawl.core.model.conditions import HOLDS, Verdict
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Taint
@@ -117,6 +118,20 @@ class SimKube(SimPort):
             found.scale_down_disabled = disabled
             world.changed("disable-scale-down" if disabled else "restore-scale-down", node)
 
+    async def set_load_balancer_exclusion(self, node: str, *, excluded: bool) -> None:
+        world = await self._call_api()
+        if (found := world.nodes.get(node)) and found.load_balancer_exclusion != "other":
+            found.load_balancer_exclusion = "pawl" if excluded else ""
+            world.changed("exclude" if excluded else "include", node)
+
+    async def test_images(
+        self, pod: str, node: str, seconds: float, on_poll: Callable[[], None]
+    ) -> Verdict:
+        return (await self._call_api()).pods.image_pulls.get(node, HOLDS)
+
+    async def delete_image_tests(self) -> None:
+        await self._call_api()
+
     async def taint(self, node: str, taint: Taint) -> None:
         world = await self._call_api()
         found = world.nodes[node]
@@ -222,7 +237,7 @@ def _pod(p: SimPod, world: World) -> Pod:
         kept=p.kept,
         tolerates_cordon=p.tolerant,
         cpu=p.cpu,
-        runs_to_completion=p.owner.startswith("Job/"),
+        runs_to_completion=p.runs_to_completion or p.owner.startswith("Job/"),
         crashing=p.waiting == "CrashLoopBackOff",
     )
 

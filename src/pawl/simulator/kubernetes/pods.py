@@ -9,8 +9,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from pawl.core.model.conditions import Verdict
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Taint, Unread
+from pawl.core.model.kube.facts import PodShape, StorageItem
 from pawl.core.model.kube.owners import is_custom
 from pawl.core.ports.kube import EvictionResult, ReplicaStatus
 from pawl.simulator.virtual import count_from
@@ -46,6 +48,9 @@ class SimNode:
     uid: str = ""
     instance_id: str = ""
     manual_labels: tuple[str, ...] = ()
+    load_balancer_exclusion: str = ""
+    labels: dict[str, str] = field(default_factory=dict)
+    devices: dict[str, int] = field(default_factory=dict)
 
 
 @dataclass
@@ -76,6 +81,7 @@ class SimPod:
     cpu: int = 100
     tolerant: bool = False
     kept: str = ""
+    runs_to_completion: bool = False
     running: bool = False
     """Whether the pod's containers are running even though the pod is not Ready."""
     waiting: str = ""
@@ -103,6 +109,7 @@ class Deployment:
             by ordinal, and recreate a pod only after it has terminated.
         volumes: For each ordinal, the node that holds its local volume.
         service: Whether a Service of the same name selects its pods.
+        shape: The requirements that its pods report. The simulated scheduler ignores them.
         restart_denial: The error with which admission control rejects a rolling restart.
         elects_leader: Whether its oldest pod holds a Lease.
         breaks_on: A minor version. Its pods crash while every API server serves that version.
@@ -125,6 +132,8 @@ class Deployment:
     kind: str = "Deployment"
     volumes: tuple[str, ...] = ()
     service: bool = False
+    service_type: str = "ClusterIP"
+    shape: PodShape | None = None
     restart_denial: str | None = None
     elects_leader: bool = False
     breaks_on: str = ""
@@ -203,6 +212,9 @@ class SimPods:
     """The Kubernetes resources that the simulator reports as unreadable when pawl lists the
     workloads."""
     unread_in: dict[str, str] = field(default_factory=dict)
+    image_pulls: dict[str, Verdict] = field(default_factory=dict)
+    """The result of an image test on each node that does not pass it."""
+    storage: list[StorageItem] = field(default_factory=list)
     webhook_denials: dict[str, int] = field(default_factory=dict)
     numbers: Iterator[int] = field(default_factory=lambda: count_from(1))
     _by_owner: dict[tuple[str, str], list[SimPod]] | None = None

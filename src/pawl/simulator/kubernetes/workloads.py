@@ -91,11 +91,14 @@ def workload_facts(world: World) -> Workloads:
         (namespace, owner): f"{namespace}/{owner}"
         for namespace, owner in (*standalone, *((d.namespace, d.owner) for d in pods.daemons))
     }
+    shapes = {d.key: d.shape for d in pods.deployments if d.shape}
+    task = PodShape(runs_to_completion=True)
     found = []
     for p in pods.pods.values():
         key = owners.get((p.namespace, p.owner), f"{p.namespace}/Pod/{p.name}")
         app = key.rpartition("/")[2]
         labels = {"app": app, HASH: TEMPLATE} | ({"role": "primary"} if p.primary else {})
+        own_shape = task if p.runs_to_completion else shapes.get(key, shape)
         found.append(
             Pod(
                 namespace=p.namespace,
@@ -104,7 +107,7 @@ def workload_facts(world: World) -> Workloads:
                 node=p.node,
                 labels=labels,
                 owner=key,
-                shape=tolerant if p.tolerant else shape,
+                shape=tolerant if p.tolerant else own_shape,
                 kept=p.kept,
                 ready=p.ready_at <= world.now,
                 terminating=p.ends_at is not None,
@@ -117,18 +120,20 @@ def workload_facts(world: World) -> Workloads:
         nodes=tuple(
             Node(
                 name=n.name,
-                labels={HOSTNAME: n.name}
+                labels={HOSTNAME: n.name, **n.labels}
                 | {d.name: "true" for d in pods.daemons if n.name in (d.labeled or ())},
                 manual_labels=n.manual_labels,
                 taints=(*n.taints, *((CORDON,) if n.unschedulable else ())),
                 unschedulable=n.unschedulable,
                 ready=pods.ready(n),
                 cpu=n.cpu,
+                extended=tuple(n.devices.items()),
                 memory=1 << 40,
             )
             for n in pods.nodes.values()
         ),
         pods=tuple(found),
+        storage=tuple(pods.storage),
         unread=pods.unread,
         unread_in=pods.unread_in,
         controllers=controllers,
@@ -160,7 +165,9 @@ def workload_facts(world: World) -> Workloads:
             for (_, name), node in local.items()
         ),
         services=tuple(
-            Service(namespace=d.namespace, name=d.name, selector=(("app", d.name),))
+            Service(
+                namespace=d.namespace, name=d.name, selector=(("app", d.name),), type=d.service_type
+            )
             for d in pods.deployments
             if d.service
         ),

@@ -114,7 +114,7 @@ class ApiPodNetwork:
             f"{kind}/{item.metadata.name}"
             for kind, path in (("Pod", _PODS), ("Service", _SERVICES))
             for item in await self._client.list_all(path, _Object, {"labelSelector": selector})
-            if item.metadata.is_network_check and not item.metadata.deleted
+            if item.metadata.is_pawl_test and not item.metadata.deleted
         ]
 
     async def delete(self, leftover: str) -> None:

@@ -47,7 +47,7 @@ def pod_of(pod: MovingPod) -> Pod:
         ready=pod.status.ready,
         pending=pod.status.phase == "Pending",
         terminating=pod.metadata.deleted is not None,
-        finished=pod.status.finished or pod.metadata.is_network_check,
+        finished=pod.status.finished or pod.metadata.is_pawl_test,
         grace_seconds=30.0 if pod.spec.grace is None else pod.spec.grace,
         priority=pod.spec.priority or 0,
         workload=workload_of(pod.metadata),

@@ -7,6 +7,7 @@ import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
+from pawl.core.adapters.kube import image_test
 from pawl.core.adapters.kube.client import KubeClient, KubeDenied, KubeRefused
 from pawl.core.adapters.kube.kubeadm_config import for_rollback, for_version, with_api_server_flags
 from pawl.core.adapters.kube.objects import Attachment, IgnoredResponse, LeaseObject, PodMetrics
@@ -14,6 +15,7 @@ from pawl.core.adapters.kube.paths import namespaced_path, object_path, segment
 from pawl.core.adapters.kube.pods import CORDONED_BY, pod_of
 from pawl.core.adapters.kube.replicas import RESTARTED_AT, replica_status
 from pawl.core.adapters.kube.watch import LAST_WAIT, OnChange, watch
+from pawl.core.model.conditions import Verdict
 from pawl.core.model.errors import Temporary, Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Taint
@@ -85,6 +87,28 @@ class ApiKube:
             if await self._patch(current, _scale_down_patch(current, disabled=disabled), {}):
                 return
         raise Temporary(f"cannot annotate node {node}: repeated update conflicts", delay=2.0)
+
+    async def set_load_balancer_exclusion(self, node: str, *, excluded: bool) -> None:
+        key = markers.LOAD_BALANCER_EXCLUSION
+        before, after = (None, "pawl") if excluded else ("pawl", None)
+        for _ in range(CONFLICT_ATTEMPTS):
+            current = await self._client.find(node_path(node), NodePart)
+            if current is None or (current.metadata.labels or {}).get(key) != before:
+                return
+            meta = {"resourceVersion": current.metadata.resource_version, "labels": {key: after}}
+            if await self._client.done(
+                "PATCH", node_path(node), {"metadata": meta}, 409, patch=True
+            ):
+                return
+        raise Temporary(f"cannot label node {node}: repeated update conflicts", delay=2.0)
+
+    async def test_images(
+        self, pod: str, node: str, seconds: float, on_poll: Callable[[], None]
+    ) -> Verdict:
+        return await image_test.test_images(self._client, pod, node, seconds, on_poll)
+
+    async def delete_image_tests(self) -> None:
+        await image_test.delete_image_tests(self._client)
 
     async def taint(self, node: str, taint: Taint) -> None:
         await self._set_taint(node, taint, present=True)

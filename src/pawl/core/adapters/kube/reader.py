@@ -19,7 +19,7 @@ from pawl.core.adapters.kube.pods import CORDONED_BY
 from pawl.core.adapters.kube.rollouts import as_add_on
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import ClusterState, Node, Unread
-from pawl.core.model.facts.markers import SCALE_DOWN_PREVIOUS
+from pawl.core.model.facts.markers import LOAD_BALANCER_EXCLUSION, SCALE_DOWN_PREVIOUS
 from pawl.core.model.facts.workloads import AddOn, DisruptionBudget, Workload
 from pawl.core.model.kube.api_objects import BudgetPart, BudgetStatusPart, NodePart
 from pawl.core.model.kube.api_pods import PlacedPod
@@ -200,7 +200,7 @@ class KubeReader:
                         sys.intern(meta.namespace),
                         sys.intern(pod.spec.node_name),
                         _owner(pod),
-                        pod.status.finished or meta.is_network_check,
+                        pod.status.finished or meta.is_pawl_test,
                         pod.status.ready,
                         pod.spec.restart_policy != "Always",
                     )
@@ -305,6 +305,9 @@ def _nodes(
             taints=n.spec.taints or (),
             unschedulable=n.spec.unschedulable,
             cordoned_by=(n.metadata.annotations or {}).get(CORDONED_BY, ""),
+            load_balancer_exclusion={None: "", "pawl": "pawl"}.get(
+                (n.metadata.labels or {}).get(LOAD_BALANCER_EXCLUSION), "other"
+            ),
             scale_down_disabled_by_pawl=SCALE_DOWN_PREVIOUS in (n.metadata.annotations or {}),
             pods=pod_counts.get(n.metadata.name, 0),
             volumes_attached=len(n.status.volumes_attached or ()),

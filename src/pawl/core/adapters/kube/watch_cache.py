@@ -103,6 +103,9 @@ class WatchCache:
         objects = sorted(self._lists[path].objects.items())
         return (zlib.decompress(item) for _, item in objects)
 
+    def is_watched(self, path: str) -> bool:
+        return path in self._lists
+
     async def objects(self, path: str) -> Iterator[bytes] | None:
         """Return the cached objects of a Kubernetes list, or None if no watch is keeping the list
         up to date.

@@ -17,11 +17,12 @@ from pawl.core.adapters.kube.applications import SERVICE_LABEL, endpoints_of
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.objects import EndpointSlice
 from pawl.core.adapters.kube.paths import segment
+from pawl.core.adapters.kube.storage import read_storage
 from pawl.core.adapters.kube.watch_cache import ObjectIdentity
 from pawl.core.formats.workloads.collector import KIND_SCHEMAS, WorkloadCollector
 from pawl.core.model.errors import PawlError
 from pawl.core.model.json_input import decode_json
-from pawl.core.model.kube.facts import Service, Workloads
+from pawl.core.model.kube.facts import Service, StorageItem, Workloads
 from pawl.core.model.kube.kinds import OPTIONAL, PATHS
 
 LARGE_KINDS = ("ReplicaSet", "Pod", "ConfigMap")
@@ -39,7 +40,14 @@ class ApiWorkloads:
         self._client = client
 
     async def read(self) -> Workloads:
-        facts = (await gather_workloads(self._client)).facts()
+        gatherer = await gather_workloads(self._client)
+        is_draining = self._client.followed.is_watched(PATHS["PersistentVolume"])
+        try:
+            storage = () if is_draining else await self.read_storage()
+        except PawlError as error:
+            storage = ()
+            gatherer.unread("storage systems", str(error))
+        facts = replace(gatherer.facts(), storage=storage)
         backends = {hook.service for hook in facts.hooks if hook.fails_closed}
         services = [
             await self._with_endpoints(s) if s.key in backends else s for s in facts.services
@@ -57,6 +65,9 @@ class ApiWorkloads:
         except PawlError:  # The application health check reports unreadable EndpointSlices.
             return service
         return replace(service, endpoints=tuple(u for s in slices for u in endpoints_of(s).ready))
+
+    async def read_storage(self) -> tuple[StorageItem, ...]:
+        return await read_storage(self._client)
 
     async def read_volumes(self) -> Workloads:
         gatherer = WorkloadCollector()

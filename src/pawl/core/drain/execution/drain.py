@@ -79,20 +79,20 @@ class _Move:
     gone_at: float | None = None
 
 
-async def drain(ctx: Context, node: str, *, node_returns: bool) -> None:
+async def drain(ctx: Context, node: str, order: DrainOrder, *, node_returns: bool) -> None:
     """Move all evictable pods off a node and wait until their replacements are Ready.
 
     Args:
         ctx: The context of the running step.
         node: The name of the cordoned node.
+        order: The plan for this drain, which was made after the cordon.
         node_returns: Whether the node is uncordoned afterward. If so, a replacement pod that fits
             on no other node may stay Pending until then.
 
     Raises:
         StepFailed: Some pods could not be moved. Temporary changes are reverted first.
     """
-    await ctx.drains.begin()
-    node_drain = _Drain(ctx, node, await drain_order(ctx, node), node_returns)
+    node_drain = _Drain(ctx, node, order, node_returns)
     try:
         await node_drain.run()
     except (Temporary, Unreachable):
@@ -156,7 +156,10 @@ class _Drain:
                     self._is_throttled_by_other_drains(pods)
                     or self.tiers.settling
                     or self.holds_pod
-                    or (pods and all(map(self._is_running_job, pods)))
+                    or (
+                        pods
+                        and all(self._is_running_job(p) and "/Job/" in p.workload for p in pods)
+                    )
                 )
                 if progress != self.last or is_expected_wait or invariant_blocker:
                     # Progress or an expected wait resets the timeout.
@@ -244,8 +247,8 @@ class _Drain:
         return bool(pods) and not self.moves and any(k not in self.moves for k in starting)
 
     def _is_running_job(self, p: Pod) -> bool:
-        """Return whether the pod belongs to a Job and is running. Readiness is ignored, because a
-        Job's pod stops being Ready when one of its containers exits."""
+        """Return whether the pod is running to completion. Readiness is ignored, because such a
+        pod stops being Ready when one of its containers exits."""
         return self.order.runs_to_completion(p) and not p.pending and not p.terminating
 
     def _report_wait(self, pods: list[Pod], blocker: str | None) -> str:
@@ -283,7 +286,7 @@ class _Drain:
                 await self._replan_if_scaled(p)
             settings = self.order.of(p)
             if self.order.runs_to_completion(p):
-                stuck = "belongs to a Job and has not started; delete the pod if it cannot start"
+                stuck = "runs to completion and has not started; delete the pod if it cannot start"
                 status = stuck if p.pending else "is running to completion"
                 self.reasons[p.uid] = f"pod {p.namespace}/{p.name} {status}"
             elif settings.node_bound and self.node_returns and any(map(self._is_running_job, pods)):

@@ -29,6 +29,8 @@ def timeout_message(
             f"{timed_out} Check why the operator has not relaxed PodDisruptionBudget "
             f"{abbreviate(sorted(budgets))}, then run `pawl run`."
         )
+    if pods and all(order.runs_to_completion(p) and not p.terminating for p in pods):
+        return f"{timed_out} Run `pawl run` to wait again. Delete any pod that will not exit."
     if pods:
         return f"{timed_out} Fix the cause, then run `pawl run`."
     return (

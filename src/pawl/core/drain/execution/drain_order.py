@@ -10,7 +10,7 @@ particular order. The journal records every method that differs from the approve
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 
 import msgspec
@@ -26,8 +26,9 @@ from pawl.core.engine.context import Context
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.findings import Severity
+from pawl.core.model.kube.facts import Pod as PlannedPod
 from pawl.core.model.kube.facts import Workloads
-from pawl.core.model.kube.owners import BUILT_IN
+from pawl.core.model.kube.owners import BUILT_IN, is_task
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.pace import MAX_PULLS
 from pawl.core.ports.kube import Pod
@@ -96,14 +97,17 @@ class DrainOrder:
         self.blockers, self.gaps = blockers, gaps
         self.claims: dict[str, set[str]] = {}
         """The existing claims ("namespace/name") of each pod on the node, by the pod's UID."""
+        self.facts = Workloads()
+        """The workloads on which the order is based. They are empty if there are gaps."""
+        self.destinations: Callable[[PlannedPod], list[str]] = lambda pod: []
 
     def of(self, pod: Pod) -> WorkloadDrain:
         """Return the drain settings of the pod's workload.
 
-        Pods of an unknown workload are evicted last, except that Job pods run to completion.
+        Pods of an unknown workload are evicted last, unless they run to completion.
         """
         key = pod.workload
-        method: Method = "wait" if pod.owner.startswith("Job/") else "evict"
+        method: Method = "wait" if is_task(key, pod.runs_to_completion) else "evict"
         return self.workloads.get(key) or WorkloadDrain(
             workload=key,
             tier=LAST_TIER,
@@ -114,7 +118,9 @@ class DrainOrder:
 
     def runs_to_completion(self, pod: Pod) -> bool:
         """Return whether the drain waits for the pod to complete instead of evicting it."""
-        return self.of(pod).method == "wait"
+        settings = self.of(pod)
+        is_mixed = settings.method == "operator" and "wait" in settings.resolutions
+        return settings.method == "wait" or (is_mixed and pod.runs_to_completion)
 
     def waits_for_operator(self, pod: Pod) -> bool:
         """Return whether the pod can only be evicted after the Kubernetes operator that manages it
@@ -155,6 +161,7 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
     existing = {c.key for c in facts.claims if not c.terminating}
     for pod in (p for p in facts.pods if p.node == node):
         order.claims[pod.uid] = existing & {f"{pod.namespace}/{name}" for name in pod.claims}
+    order.facts, order.destinations = facts, planner.destinations
     return order
 
 

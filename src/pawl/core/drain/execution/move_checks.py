@@ -13,6 +13,7 @@ from pawl.core.drain.planning.find_obstacles import opt_out_obstacle
 from pawl.core.engine.context import Context
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.findings import Finding, finding
+from pawl.core.model.kube.owners import is_task
 from pawl.core.model.waivers import format_blocker
 from pawl.core.ports.kube import Pod
 
@@ -84,7 +85,8 @@ class NodePods:
                 await self._update_storage_blockers()
                 self._storage_checked_at = checked_at
         pods = [p for p in self._pods if not (p.stays_on_node or p.terminating)]
-        if bare := [p for p in pods if not p.owner and not is_deletion_waived(p, ctx)]:
+        evicted = [p for p in pods if not order.runs_to_completion(p)]
+        if bare := [p for p in evicted if not p.owner and not is_deletion_waived(p, ctx)]:
             return Violated(
                 f"{pod_names(bare)} on {self._node} has no controller to recreate it on another "
                 "node. Delete or move the pod, then run `pawl run`.",
@@ -101,7 +103,7 @@ class NodePods:
         blockers += [
             opt_out_obstacle(p.workload, f"{p.namespace}/{p.name}", p.kept)
             for p in pods
-            if p.kept and p.ready and not p.owner.startswith("Job/")
+            if p.kept and p.ready and not is_task(p.workload, p.runs_to_completion)
         ]
         for found in blockers:
             if not ctx.accepts(found):

@@ -15,7 +15,7 @@ from typing import Literal
 
 from pawl.core.formats.workloads.collector import BARE, STATIC
 from pawl.core.model.kube.facts import AdmissionWebhook, Controller, Pod, has_primary_label
-from pawl.core.model.kube.owners import BUILT_IN
+from pawl.core.model.kube.owners import BUILT_IN, is_task
 
 WorkloadClass = Literal[
     "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "Rollout", "ReplicaSet",
@@ -92,6 +92,11 @@ def class_of(controller: Controller) -> WorkloadClass:
     if operator_of(controller):
         return "operator"
     return controller.kind  # type: ignore[return-value]
+
+
+def runs_to_completion(controller: Controller, pods: Sequence[Pod]) -> bool:
+    """Return whether a workload is a Job, or all these pods of it are meant to exit."""
+    return is_task(controller.key, bool(pods) and all(p.shape.runs_to_completion for p in pods))
 
 
 def operator_of(controller: Controller) -> str:

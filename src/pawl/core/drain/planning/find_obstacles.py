@@ -7,7 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from pawl.core.drain.inventory.classify import can_switch_over, class_of, operator_of
+from pawl.core.drain.inventory.classify import (
+    can_switch_over,
+    class_of,
+    operator_of,
+    runs_to_completion,
+)
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, Method, MoveConstraints
 from pawl.core.drain.inventory.pdb_analysis import PdbAnalysis
 from pawl.core.drain.planning.obstacles import RETRY_REMEDY, Obstacle, Resolution
@@ -250,10 +255,7 @@ def _do_not_evict(
     controller: Controller, moving: Sequence[Pod], _: MoveConstraints
 ) -> Iterable[Obstacle]:
     kept = next((p for p in moving if p.kept and not p.waiting), None)
-    if kept is not None and class_of(controller) not in (
-        "Job",
-        "CronJob",
-    ):  # Jobs run to completion
+    if kept is not None and not runs_to_completion(controller, [kept]):
         yield opt_out_obstacle(controller.key, kept.key, kept.kept)
 
 
@@ -352,7 +354,7 @@ def _empty_dir_data(
 ) -> Iterable[Obstacle]:
     s = _shape(controller, moving)
     large = s.empty_dir_limit >= LARGE_EMPTY_DIR_BYTES
-    loses_data = moving and s.has_empty_dir and controller.kind not in ("Job", "CronJob")
+    loses_data = moving and s.has_empty_dir and not runs_to_completion(controller, moving)
     if loses_data and (large or controller.kind == "StatefulSet"):
         limit = f" of up to {format_bytes(s.empty_dir_limit)}" if s.empty_dir_limit else ""
         yield Obstacle(
@@ -390,7 +392,8 @@ def _host_data(
         and moving
         and paths
         and unbound
-        and controller.kind not in ("Job", "Pod")
+        and controller.kind != "Pod"
+        and not runs_to_completion(controller, moving)
     ):
         yield Obstacle(
             code="PAWL-W106",

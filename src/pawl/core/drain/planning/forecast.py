@@ -258,7 +258,11 @@ def _relevant_obstacles(move_plan: MovePlan) -> Iterator[Obstacle]:
     for o in move_plan.obstacles:
         if o.code == "PAWL-W113" and (o.severity is Severity.INFO or o.workload in down):
             continue
-        is_general = o.severity is Severity.BLOCKER or o.code in ("PAWL-W109", "PAWL-W117")
+        is_general = o.severity is Severity.BLOCKER or o.code in (
+            "PAWL-W109",
+            "PAWL-W117",
+            "PAWL-W127",
+        )
         if is_general or (o.workload in moving and o.code not in ADVICE):
             yield o
 

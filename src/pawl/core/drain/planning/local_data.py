@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
 from pawl.core.drain.planning.obstacles import Obstacle
+from pawl.core.drain.planning.replicated_storage import deletion_obstacles
 from pawl.core.model.findings import Subject
 from pawl.core.model.kube.facts import HOSTNAME, Node, Pod, Volume, Workloads
 from pawl.core.model.plural import abbreviate
@@ -23,6 +24,7 @@ def local_data_obstacles(facts: Workloads, deleted: Collection[str]) -> Iterator
     """
     if not deleted:
         return
+    yield from deletion_obstacles(facts.storage, deleted)
     kept = {n.name: n for n in facts.nodes}
     # A machine can outlive its Node object.
     nodes = [kept.pop(n, Node(name=n, labels={HOSTNAME: n})) for n in deleted]

@@ -12,7 +12,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pawl.core.drain.inventory.classify import WorkloadClass, class_of, operator_of
+from pawl.core.drain.inventory.classify import (
+    WorkloadClass,
+    class_of,
+    operator_of,
+    runs_to_completion,
+)
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, Method, MoveConstraints
 from pawl.core.drain.planning.find_obstacles import (
     downtime_obstacles,
@@ -32,6 +37,7 @@ from pawl.core.drain.planning.restart_rules import (
 )
 from pawl.core.model.findings import Severity, Subject
 from pawl.core.model.kube.facts import Controller, FrozenStruct, Pod
+from pawl.core.model.kube.owners import is_task
 
 
 class MethodChoice(FrozenStruct, frozen=True, kw_only=True):
@@ -70,11 +76,32 @@ def choose_method(
     kind = class_of(controller)
     if kind in ("DaemonSet", "static"):
         return _staying(controller, kind)
-    if kind == "bare":
+    is_job = controller.kind in ("Job", "CronJob")
+    # An operator with a blocking PDB waits for the eviction request, and then moves the pod itself.
+    awaits_tasks = (
+        not is_job
+        and any(is_task(controller.key, p.shape.runs_to_completion) for p in moving)
+        and controller.annotations.get(MOVE_ANNOTATION) != "evict"
+        and all(pdb.max_allowed for pdb in constraints.budgets.selecting(moving))
+    )
+    if kind == "bare" and not awaits_tasks:
         return _bare(controller, moving, constraints)
     obstacles = [*pod_obstacles(controller, moving, constraints)]
-    if kind in ("Job", "CronJob"):
+    if is_job:
         return _job(controller, kind, moving, constraints, obstacles)
+    resolutions: list[Resolution] = []
+    if awaits_tasks:
+        resolutions.append("wait")
+        obstacles.append(_task_obstacle(controller, constraints))
+        if runs_to_completion(controller, moving):
+            return MethodChoice(
+                workload=controller.key,
+                kind=kind,
+                method="wait",
+                why="It runs to completion while its node is cordoned.",
+                resolutions=("wait",),
+                obstacles=tuple(obstacles),
+            )
     reason = restart_reason(controller, all_pods, constraints.budgets)
     unsafe = strategy_blocker(controller, all_pods, constraints)
     blocker = unsafe or state_blocker(controller, all_pods, constraints) or unschedulable_reason
@@ -87,7 +114,6 @@ def choose_method(
         why = f"An operator manages {operator_of(controller)}."
         obstacles += operator_obstacles(controller, constraints)
     restarts = method == "restart"
-    resolutions: list[Resolution] = []
     for pdb in constraints.budgets.selecting(moving):
         obstacle = pdb_obstacle(controller, pdb, method, all_pods, constraints, blocker)
         if obstacle is not None:
@@ -185,6 +211,19 @@ def _bare(
         method="manual",
         why="No controller would recreate the pod.",
         obstacles=tuple(obstacles),
+    )
+
+
+def _task_obstacle(controller: Controller, constraints: MoveConstraints) -> Obstacle:
+    """Announce the wait for a pod without a Job. It is limited, as an idle runner never exits."""
+    annotate = f", or annotate it with {MOVE_ANNOTATION}=evict" * (class_of(controller) != "bare")
+    return Obstacle(
+        code="PAWL-W118",
+        workload=controller.key,
+        message="has a pod that runs to completion. The drain waits for it, and pauses the run "
+        f"after {constraints.eviction_timeout:.0f} s (policy.timeouts.eviction).",
+        remedy=f"If the pod does not exit by itself, delete it{annotate}.",
+        severity=Severity.WARNING,
     )
 
 

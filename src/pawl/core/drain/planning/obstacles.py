@@ -42,7 +42,7 @@ CODES: dict[str, str] = {
     "PAWL-W115": "a webhook can deny evictions",
     "PAWL-W116": "a dependency annotation refers to an unknown object",
     "PAWL-W117": "a workload is already degraded",
-    "PAWL-W118": "a Job has no deadline",
+    "PAWL-W118": "a Job or a similar pod has no deadline",
     "PAWL-W119": "a workload has no readiness probe",
     "PAWL-W120": "a workload uses a custom scheduler",
     "PAWL-W121": "a pod is down until its node is upgraded",
@@ -50,6 +50,8 @@ CODES: dict[str, str] = {
     "PAWL-W123": "a requested move method cannot be used",
     "PAWL-W124": "a restarted pod may be Ready only as the leader",
     "PAWL-W125": "a pod can return to a drained node",
+    "PAWL-W126": "a storage system keeps replicas on a machine that is deleted",
+    "PAWL-W127": "replicated storage is unhealthy or unreadable",
     "PAWL-W128": "a DaemonSet depends on a manual node label",
 }
 """The title of each finding code that `pawl check workloads` reports. The codes are described in

@@ -12,7 +12,12 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from pawl.core.drain.inventory.classify import can_switch_over, class_of, operator_of
+from pawl.core.drain.inventory.classify import (
+    can_switch_over,
+    class_of,
+    operator_of,
+    runs_to_completion,
+)
 from pawl.core.drain.inventory.constraints import PASSIVE_METHODS, MoveConstraints
 from pawl.core.drain.inventory.node_filters import node_mismatch
 from pawl.core.drain.planning import predicted_times
@@ -22,6 +27,7 @@ from pawl.core.drain.planning.methods import MethodChoice, choose_method
 from pawl.core.drain.planning.move_plan import Move, MovePlan, Wave, WorkloadPlan
 from pawl.core.drain.planning.obstacles import DEGRADED_REMEDY, Obstacle, obstacle_sort_key
 from pawl.core.drain.planning.predicted_times import MoveTimes, predict_move_times
+from pawl.core.drain.planning.replicated_storage import health_obstacles
 from pawl.core.drain.planning.restart_rules import max_unavailable_pods
 from pawl.core.drain.planning.scenario import Scenario, replacement_node
 from pawl.core.drain.planning.scheduler.place_pods import (
@@ -81,6 +87,10 @@ class DrainPlanner:
             scope.restricted_to(None), scope.positions, self._constraints, self._sim, pace
         )
 
+    def destinations(self, pod: Pod) -> list[str]:
+        """Return the other nodes that could run a pod's replacement, with the likeliest first."""
+        return [] if self._scope.controllers[pod.owner].pinned else self._sim.candidates(pod)
+
     def plan(self, node: str) -> MovePlan:
         """Return the plan for draining one of the nodes, without replacing it."""
         scope, unmoved = self._scope.restricted_to(node), self._unmoved
@@ -130,6 +140,7 @@ def _plan(
     else:
         obstacles += placements.obstacles
     obstacles += local_data_obstacles(scope.facts, scope.scenario.deleted)
+    obstacles += health_obstacles(scope.facts.storage if scope.scenario.old else ())
     obstacles += webhook_obstacles(scope)
     obstacles += [
         *_degraded(scope, decisions),
@@ -168,7 +179,10 @@ def _degraded(scope: MoveScope, workloads: Iterable[str]) -> Iterable[Obstacle]:
         if (
             ready == desired
             or kind == "Pod"
-            or (kind == "Job" and not all(p.waiting for p in pods))
+            or (
+                runs_to_completion(scope.controllers[key], pods)
+                and not all(p.waiting for p in pods)
+            )
         ):
             continue
         cause = "the pods do not exist"

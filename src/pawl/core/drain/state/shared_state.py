@@ -69,6 +69,8 @@ class DrainState:
         """The UIDs of the pods that a rolling restart is replacing."""
         self.missing_pods: dict[str, str] = {}
         """The drained node of each workload whose custom controller has not replaced a pod."""
+        self.storage_checked: set[str] = set()
+        """The nodes whose steps have passed the wait for replicated storage."""
         self.changes_lock = anyio.Lock()
         """The lock that a drain holds from making a temporary change to a PDB until it
         has read the change back, so that no other drain reverts it in between."""

@@ -295,7 +295,7 @@ class WorkloadCollector:
 
     def _add_pod(self, item: PodPart) -> None:
         meta, spec, status = item.metadata, item.spec, item.status
-        if meta.is_network_check:
+        if meta.is_pawl_test:
             return
         conditions = {c.type: c for c in status.conditions or ()}
         ready = conditions.get("Ready")

@@ -82,6 +82,7 @@ def pod_shape_of(
         empty_dir_limit=max((parse(e.size_limit) for e in empty_dirs if e.size_limit), default=0),
         host_paths=tuple(sorted(v.host_path.path for v in spec.volumes or () if v.host_path)),
         images=tuple(dict.fromkeys(c.image for c in containers if c.image)),
+        runs_to_completion=spec.restart_policy != "Always",
     )
 
 

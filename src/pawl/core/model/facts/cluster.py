@@ -155,6 +155,8 @@ class Node(Fact, frozen=True, kw_only=True):
     unschedulable: bool = False
     cordoned_by: str = ""
     scale_down_disabled_by_pawl: bool = False
+    load_balancer_exclusion: str = ""
+    """Who has excluded the node from Service load balancers: "pawl", "other", or "" for nobody."""
     pods: int = 0
     volumes_attached: int = 0
     unmanaged_kind: UnmanagedNodeKind = ""

@@ -40,6 +40,12 @@ before the change."""
 
 NETWORK_CHECK = "pawl.dev/network-check"
 """The label on the short-lived pods and Services with which pawl tests the pod network."""
+IMAGE_CHECK = "pawl.dev/image-check"
+"""The label on the short-lived pods with which pawl tests image pulls."""
+
+LOAD_BALANCER_EXCLUSION = "node.kubernetes.io/exclude-from-external-load-balancers"
+"""The standard label that removes a node from Service load balancers, whatever its value. pawl
+identifies its own label by the value "pawl"."""
 
 
 def is_cordoned_by_pawl(node: Node) -> bool:

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 from msgspec import field
 
-from pawl.core.model.facts.markers import NETWORK_CHECK
+from pawl.core.model.facts.markers import IMAGE_CHECK, NETWORK_CHECK
 from pawl.core.model.kube.facts import Requirement, Selector
 from pawl.core.model.kube.kinds import qualified_kind
 from pawl.core.model.kube.owners import PARENT_POD, is_custom
@@ -48,8 +48,10 @@ class BriefMeta(ApiStruct, frozen=True, kw_only=True):
         return next((o for o in self.owners or () if o.controller), None)
 
     @property
-    def is_network_check(self) -> bool:
-        """Whether the object belongs to pawl's pod network check, so that drains can ignore it."""
+    def is_pawl_test(self) -> bool:
+        """Whether the object belongs to pawl's network or image check, so that drains ignore it."""
+        if self.name.startswith("pawl-image-check-"):
+            return IMAGE_CHECK in (self.labels or ())
         return (
             self.namespace == "kube-system"
             and self.name.startswith("pawl-network-check-")

@@ -187,6 +187,8 @@ class PodShape(FrozenStruct, frozen=True, kw_only=True, cache_hash=True):
     empty_dir_limit: int = 0
     host_paths: tuple[str, ...] = ()
     images: tuple[str, ...] = ()
+    runs_to_completion: bool = False
+    """Whether the restart policy lets the pod exit. See also `owners.is_task`."""
 
 
 class Pod(Namespaced, frozen=True, kw_only=True):
@@ -328,6 +330,29 @@ class Volume(FrozenStruct, frozen=True, kw_only=True):
     """Whether the volume has been bound, and keeps its data after its claim is deleted."""
 
 
+class StorageItem(FrozenStruct, frozen=True, kw_only=True):
+    """One fact about a replicated storage system: a replica's `node`, an unhealthy `state`, or the
+    time at which the system last `checked` its health.
+
+    Attributes:
+        name: The object, such as "volume longhorn-system/orders".
+        is_stale: Whether the replica has failed or is being rebuilt.
+        error: Why the resource `name` could not be read.
+    """
+
+    system: str
+    name: str
+    node: str = ""
+    is_stale: bool = False
+    state: str = ""
+    error: str = ""
+    checked: str = ""
+
+    @property
+    def subject(self) -> str:
+        return f"{self.system} {self.name}" + (f" ({self.state})" if self.state else "")
+
+
 class StorageClass(FrozenStruct, frozen=True, kw_only=True):
     name: str
     topologies: tuple[NodeTerm, ...] = ()
@@ -450,6 +475,7 @@ class Workloads(msgspec.Struct, frozen=True, kw_only=True):
     budgets: tuple[Budget, ...] = ()
     claims: tuple[Claim, ...] = ()
     volumes: tuple[Volume, ...] = ()
+    storage: tuple[StorageItem, ...] = ()
     classes: tuple[StorageClass, ...] = ()
     services: tuple[Service, ...] = ()
     policies: tuple[NetworkPolicy, ...] = ()

@@ -18,6 +18,19 @@ BUILT_IN = (
 PARENT_POD = "ParentPod"
 """The workload kind that pawl assigns to a pod that controls other pods, such as a Spark driver or
 a KubeVirt launcher. The kind "Pod" is reserved for pods without a controller."""
+SERVER_OWNERS = (
+    "InstanceManager", "ShareManager", "BackingImageManager", "VirtualMachineInstance",
+    "RayCluster", "EtcdCluster",
+)  # fmt: skip
+"""The kinds of Longhorn, KubeVirt, KubeRay and etcd-operator whose pods never complete. They can
+have `restartPolicy: Never`, because the operator replaces a failed pod itself."""
+
+
+def is_task(workload: str, may_exit: bool) -> bool:
+    """Return whether a pod of a workload ("namespace/Kind/name") runs to completion. `may_exit` is
+    whether its restart policy is Never or OnFailure."""
+    kind = workload.partition("/")[2].partition("/")[0]
+    return kind in ("Job", "CronJob") or (may_exit and kind not in SERVER_OWNERS)
 
 
 def is_custom(kind: str) -> bool:

@@ -68,10 +68,15 @@ class TimeoutConfig(Section, frozen=True, kw_only=True):
     daemonsets_ready: Seconds = 300.0
     """Timeout for the DaemonSet pods on a new machine to become Ready before workloads move there.
     A DaemonSet that is not Ready on any other node is ignored. The same timeout limits how long an
-    add-on rollout may stall without creating a new pod. 0 disables the check."""
+    add-on rollout may stall without creating a new pod, and how long a drain waits for a node's
+    labels and devices. 0 disables the DaemonSet check."""
     eviction: Seconds = 900.0
     """A drain times out if no pod leaves the node for this long. The timeout does not apply while
-    pawl waits only for Jobs to complete."""
+    pawl waits only for Jobs to complete. It also limits the waits for image pulls and for
+    replicated storage before a drain."""
+    service_load_balancers: Seconds = 30.0
+    """Time that Service load balancers get to stop using a node before its maintenance or deletion,
+    and to start using a node again. With 0, pawl does not set the exclusion label."""
     machine_ready: Seconds = 600.0
     """Timeout for a new machine of a group to become healthy, and for an old one to terminate."""
     reboot: Seconds = 900.0

@@ -31,6 +31,7 @@ from pawl.core.steps.groups.deletion_checks import (
 )
 from pawl.core.steps.groups.successor import POLL_SECONDS, unhealthy_reason
 from pawl.core.steps.node_checks import DRAINED, has_no_local_data, has_no_pods
+from pawl.core.steps.storage import wait_for_storage
 
 LOST_SECONDS = 90.0
 """How long pawl waits for the Node of a vanished machine to stop reporting. Kubernetes detects that
@@ -52,6 +53,8 @@ async def leave_service(ctx: Context, action: ReplaceMachine, *, has_served: boo
     Pods on a NotReady node block this step if the machine `has_served`, since they may be running.
     """
     if action.node and (node := (await observe_nodes(ctx)).node(action.node)):
+        if has_served and node.ready:
+            await wait_for_storage(ctx, node.name)
         await gate.require(ctx, partial(has_no_local_data, ctx, node.name))
         if node.ready or ctx.has_reached(DRAINED):
             await nodes.drain_with_hooks(ctx, action, required=action.on_control_plane)

@@ -199,6 +199,23 @@ class SchedulerSimulation:
                 return self.nodes[i].name
         raise Unschedulable(self._unschedulable_message(pod, profile, volume_terms, attach))
 
+    def candidates(self, pod: Pod) -> list[str]:
+        """Return the feasible nodes for the replacement of a counted pod, least loaded first.
+        Nodes with a PreferNoSchedule taint are returned only if there are no others."""
+        if pod.key not in self._pods:
+            return []
+        self.remove(pod.key)
+        profile = self._topology.profile(pod)
+        volumes = self._volume_topologies(pod), self._to_attach(pod)
+        nodes = [
+            self.nodes[i]
+            for _, i in self._order
+            if profile.eligible[i] and not self._filter_reason(profile, i, *volumes)
+        ]
+        self.count(pod.key, pod, pod.node)
+        preferred = [n for n in nodes if all(t.effect != "PreferNoSchedule" for t in n.taints)]
+        return [n.name for n in preferred or nodes]
+
     def _filter_reason(
         self,
         profile: PodProfile,

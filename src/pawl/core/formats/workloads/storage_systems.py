@@ -1,0 +1,102 @@
+"""The table of storage systems that keep replicas on the disks of nodes.
+
+Their PersistentVolumes have no node affinity, so only their own resources show where the data is
+stored and whether it is healthy. The fields are from each project's CustomResourceDefinitions. The
+Ceph conditions are from https://docs.ceph.com/en/latest/rados/operations/health-checks/.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from pawl.core.model.kube.facts import HOSTNAME, StorageItem
+from pawl.core.model.text import single_line
+
+
+class StorageResource(NamedTuple):
+    """One resource of a storage system. A field is a path such as "spec nodeID", and "|" separates
+    alternatives.
+
+    Attributes:
+        group: The API group whose presence shows that the system is installed.
+        resource: The plural name in that group, or "pods" for the pods that `selector` matches.
+        noun: The name of an object in messages. The replicas of a "volume" are tracked one by one.
+        name: The field with the object's name.
+        node: The field with the node that stores the data.
+        failed: A field that is set if the replica is out of date.
+        synced: A field that is empty while the replica is being rebuilt.
+        state: The field with the health, as a string or as the keys of a mapping.
+        unhealthy: The states in which replicas are missing.
+        checked: A field that changes whenever a periodically updated state is refreshed.
+    """
+
+    system: str
+    group: str
+    resource: str
+    noun: str
+    selector: str = ""
+    name: str = "metadata name"
+    node: str = ""
+    failed: str = ""
+    synced: str = ""
+    state: str = ""
+    unhealthy: str = ""
+    checked: str = ""
+
+
+STORAGE_RESOURCES = (
+    StorageResource("Longhorn", "longhorn.io", "replicas", "volume", name="spec volumeName",
+                    node="spec nodeID", failed="spec failedAt", synced="spec healthyAt"),
+    StorageResource("Longhorn", "longhorn.io", "volumes", "volume",
+                    state="status robustness", unhealthy="degraded faulted"),
+    StorageResource("Rook Ceph", "ceph.rook.io", "pods", "daemon",
+                    selector="app in (rook-ceph-osd,rook-ceph-mon),portable!=true,!pvc_name",
+                    node=f"spec nodeName|spec nodeSelector {HOSTNAME}"),
+    StorageResource("Rook Ceph", "ceph.rook.io", "cephclusters", "cluster",
+                    state="status ceph details|status ceph health",
+                    unhealthy="PG_DEGRADED PG_AVAILABILITY OBJECT_UNFOUND OSD_DOWN MON_DOWN error "
+                    "HEALTH_WARN HEALTH_ERR", checked="status ceph lastChecked"),
+    StorageResource("Mayastor", "openebs.io", "diskpools", "pool", node="spec node",
+                    state="status pool_status|status status|status state",
+                    unhealthy="Degraded Faulted Offline Unknown"),
+    StorageResource("cStor", "cstor.openebs.io", "cstorpoolinstances", "pool",
+                    node="spec hostName"),
+    StorageResource("cStor", "cstor.openebs.io", "cstorvolumes", "volume",
+                    state="status phase", unhealthy="Degraded Offline"),
+    StorageResource("LINSTOR", "piraeus.io", "linstorsatellites", "satellite",
+                    node="metadata name"),
+    StorageResource("Portworx", "core.libopenstorage.org", "storagenodes", "node",
+                    node="metadata name", state="status phase",
+                    unhealthy="Initializing Degraded Offline NotInQuorum"),
+)  # fmt: skip
+
+
+def storage_items(row: StorageResource, item: dict[str, Any]) -> Iterator[StorageItem]:
+    """Yield the location of an API object's data, and each of its unhealthy states."""
+
+    def text(path: str) -> str:
+        return single_line(str(_field(item, path) or ""))
+
+    key = "/".join(filter(None, (text("metadata namespace"), text(row.name))))
+    name = f"{row.noun} {key}"
+    if node := text(row.node):
+        is_stale = bool(text(row.failed)) or _field(item, row.synced) == ""
+        yield StorageItem(system=row.system, name=name, node=node, is_stale=is_stale)
+    if checked := text(row.checked):
+        yield StorageItem(system=row.system, name=name, checked=checked)
+    states = _field(item, row.state)
+    for state in states if isinstance(states, dict) else [states]:
+        if state in row.unhealthy.split():
+            yield StorageItem(system=row.system, name=name, state=state)
+
+
+def _field(item: dict[str, Any], paths: str) -> Any:
+    value: Any = None
+    for path in paths.split("|"):
+        value = item
+        for key in path.split(" "):
+            value = value.get(key) if isinstance(value, dict) else None
+        if value:
+            break
+    return value

@@ -1,0 +1,192 @@
+"""Check that a cordoned node's pods can run elsewhere, before the first eviction.
+
+The plan assumes that an upgraded or new node equals its predecessor. These checks use the real
+nodes. A rollback is checked only before it deletes a machine, and an abort is not checked.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+import anyio
+import msgspec
+
+from pawl.core.drain.execution.drain_order import DrainOrder, drain_order
+from pawl.core.drain.planning import node_changes
+from pawl.core.drain.planning.scenario import replacement_node
+from pawl.core.engine.concurrent import gather
+from pawl.core.engine.context import Context
+from pawl.core.model.actions.groups import SUCCESSORS
+from pawl.core.model.conditions import Unknown, Violated
+from pawl.core.model.events import Milestone
+from pawl.core.model.facts.markers import CORDON
+from pawl.core.model.json_input import decode_json
+from pawl.core.model.kube.facts import Node, Pod
+from pawl.core.model.outages import Regression
+from pawl.core.model.plural import abbreviate
+from pawl.core.model.run_state import IMAGE_TEST, PREDECESSOR
+from pawl.core.model.settings.pace import MAX_PULLS
+from pawl.core.steps.applications import pause_for
+
+POLL_SECONDS = 5.0
+ROLLBACK_PULL_SECONDS = 60.0
+"""The time after which a rollback continues without the result of an image test."""
+MAX_TESTED_NODES = 3
+"""The number of a pod's likely destinations that pull its images."""
+
+
+async def checked_drain_order(ctx: Context, node: str, *, will_delete: bool) -> DrainOrder:
+    """Plan a cordoned node's drain, and wait until its pods have usable destinations.
+
+    Device plugins and node labelers are DaemonSets, so `timeouts.daemonsets_ready` applies.
+
+    Raises:
+        Interrupted: A pod has no usable destination, and the run was paused.
+    """
+    await ctx.drains.begin()
+    order = await drain_order(ctx, node)
+    if ctx.view().aborted or _is_surplus(ctx) or (ctx.plan.is_rollback and not will_delete):
+        return order
+    deadline = ctx.now() + ctx.timeouts.daemonsets_ready
+    while problems := _scheduling_problems(ctx, order, node, will_delete):
+        if ctx.now() >= deadline:
+            pause_for(ctx, problems, before_drain=True)
+        ctx.waiting(problems[0].problem)
+        await ctx.sleep(POLL_SECONDS)
+        ctx.safe_point()
+        order = await drain_order(ctx, node)
+    await _require_images(ctx, order, node, will_delete)
+    if not ctx.plan.is_rollback and PREDECESSOR not in ctx.view().step(ctx.step.id).milestones:
+        for found in (n for n in order.facts.nodes if n.name == node):
+            value = msgspec.json.encode(node_changes.snapshot(found, order.facts)).decode()
+            # `ctx.reach` would add the name of a machine that was chosen during the run.
+            ctx.record(Milestone(step=ctx.step.id, name=PREDECESSOR, value=value, **ctx.stamp()))
+    return order
+
+
+def _is_surplus(ctx: Context) -> bool:
+    """Return whether the step is removing a new machine, whose pods return to the old ones."""
+    records = (r for name in ctx.ports.groups for r in ctx.fence.progress_of(name).replacements)
+    return any(r.discarding and r.machine.name == ctx.step.action.host for r in records)
+
+
+def _predecessors(ctx: Context, order: DrainOrder, node: str) -> dict[str, Node]:
+    """Return the predecessor of each node that the run has upgraded or added, except `node`."""
+    found: dict[str, Node] = {}
+    for step in ctx.view().steps.values():
+        if step.done and PREDECESSOR in step.milestones:
+            old = decode_json(step.milestones[PREDECESSOR], Node)
+            found |= dict.fromkeys(step.milestones.get(SUCCESSORS, old.name).split(), old)
+    successors = ctx.view().step(ctx.step.id).milestones.get(SUCCESSORS, "").split()
+    for old in (n for n in order.facts.nodes if n.name == node and successors):
+        found |= dict.fromkeys(successors, node_changes.snapshot(old, order.facts))
+    serving = {n.name for n in order.facts.nodes if n.ready and not n.unschedulable} - {node}
+    return {name: old for name, old in found.items() if name in serving}
+
+
+def _evicted_pods(order: DrainOrder, node: str) -> list[Pod]:
+    """Return the node's Ready pods that stop before their replacements start."""
+    return [
+        p
+        for p in order.facts.pods
+        if p.node == node and p.ready and not (p.terminating or p.shape.runs_to_completion)
+        if order.workloads[p.owner].method in ("evict", "operator")
+    ]
+
+
+def _last_pods(order: DrainOrder, node: str) -> list[Pod]:
+    """Return one evicted pod of each workload that has no Ready pod on another node."""
+    others = {p.owner for p in order.facts.pods if p.ready and not p.terminating and p.node != node}
+    return [*{p.owner: p for p in _evicted_pods(order, node) if p.owner not in others}.values()]
+
+
+def _scheduling_problems(
+    ctx: Context, order: DrainOrder, node: str, will_delete: bool
+) -> list[Regression]:
+    view, predecessors = ctx.view(), _predecessors(ctx, order, node)
+    pending = {node, *(s.action.node for s in ctx.plan.steps if not view.step(s.id).done)}
+    found = [*_stranded_pods(ctx, order, node, predecessors, will_delete)]
+    if not ctx.plan.is_rollback:
+        found += node_changes.excluded_pods(order.facts, predecessors, pending - {*predecessors})
+    causes: dict[str, dict[str, str]] = defaultdict(dict)
+    for pod, cause in found:
+        causes[pod.owner].setdefault(pod.name, cause)
+    return [
+        Regression(
+            subject=subject,
+            problem=f"{workload} lacks a suitable node for pod {abbreviate(sorted(pods))}, so "
+            f"pawl does not drain {node}. {next(iter(pods.values()))}",
+        )
+        for workload, pods in sorted(causes.items())
+        if (subject := f"scheduling/{workload}") not in view.accepted_regressions
+    ]
+
+
+def _stranded_pods(
+    ctx: Context, order: DrainOrder, node: str, predecessors: dict[str, Node], will_delete: bool
+) -> Iterator[tuple[Pod, str]]:
+    """Yield the pods whose replacements would stay Pending, with the cause.
+
+    A pod may wait for a node that returns, unless a changed node is the reason, or the wait
+    prolongs an outage that the plan announced as a short one.
+    """
+    facts, announced = order.facts, {d.workload: d.cause for d in ctx.plan.downtime}
+    moving = [p for p in _evicted_pods(order, node) if not order.workloads[p.owner].pinned]
+    doubtful = [
+        p
+        for p in moving
+        if order.workloads[p.owner].node_bound and announced.get(p.owner) != "node-bound"
+        if will_delete or not any(t.tolerates(CORDON) for t in p.shape.tolerations)
+    ]
+    if not doubtful:
+        return
+    # Otherwise, two concurrent drains could each wait for the other's node.
+    returning = () if will_delete else ctx.drains.busy_nodes() - {node}
+    nodes = [replacement_node(n, n.name) if n.name in returning else n for n in facts.nodes]
+    stranded = node_changes.unschedulable_pods(facts, nodes, moving)
+    pairs = [(predecessors[n.name], n) for n in nodes if n.name in predecessors]
+    expected: set[str] = set()
+    if stranded and not will_delete:
+        nodes = [n for n in nodes if n.name not in predecessors]
+        nodes = sorted((*nodes, *(node_changes.restored(*p) for p in pairs)), key=lambda n: n.name)
+        expected = {*node_changes.unschedulable_pods(facts, nodes, moving)}
+    last = {p.owner for p in _last_pods(order, node) if announced.get(p.owner) == "eviction"}
+    for pod in (p for p in doubtful if p.key in stranded):
+        changes = (node_changes.describe_change(old, new, pod.shape) for old, new in pairs)
+        change = next(filter(None, changes), "")
+        if will_delete or pod.owner in last or (change and pod.key not in expected):
+            yield pod, f"{change} {stranded[pod.key]}".lstrip()
+
+
+async def _require_images(ctx: Context, order: DrainOrder, node: str, will_delete: bool) -> None:
+    """Pause unless the likely destinations of each workload's last Ready pod get its images."""
+    limit, problems = anyio.Semaphore(MAX_PULLS), list[Regression]()
+    seconds = ROLLBACK_PULL_SECONDS if ctx.plan.is_rollback else ctx.timeouts.eviction
+
+    async def test(pod: Pod) -> None:
+        # With `imagePullPolicy: Always`, even the pod's own node needs the registry.
+        targets = order.destinations(pod) or ([] if will_delete else [node])
+        for target in targets[:MAX_TESTED_NODES]:
+            ctx.progress(f"checking that {target} can get the images of pod {pod.key}.")
+            async with limit, ctx.effect("test-images", f"{pod.key} {target}", on_host=False):
+                verdict = await ctx.ports.kube.test_images(pod.key, target, seconds, ctx.safe_point)
+            if isinstance(verdict, Violated):
+                finding = f"node {target} cannot"
+            elif isinstance(verdict, Unknown) and not ctx.plan.is_rollback:
+                finding = f"pawl could not confirm that node {target} can"
+            else:
+                continue
+            problem = (
+                f"{pod.owner} keeps its last Ready pod on {node}, because {finding} get its "
+                f"images: {verdict.reason.rstrip('.')}."
+            )
+            problems.append(Regression(subject=f"images/{pod.owner}", problem=problem))
+            return
+
+    accepted = ctx.accepted_regressions
+    if pods := [p for p in _last_pods(order, node) if f"images/{p.owner}" not in accepted]:
+        ctx.record(Milestone(step=ctx.step.id, name=IMAGE_TEST, value="", **ctx.stamp()))
+        await gather(test, pods)
+    if problems:
+        pause_for(ctx, problems, before_drain=True)
