@@ -107,7 +107,7 @@ async def _latest_run(cluster: Cluster) -> str:
             plan, upgrade = recorded
             if upgrade.run not in runs and plan.source.taken_at > (view.started_at or 0.0):
                 return ""
-    if view.is_rollback:
+    if cluster.journal.plan(view.plan).is_rollback:
         raise Refused([_already_rollback_error(runs[0], view.outcome)])
     return runs[0]
 

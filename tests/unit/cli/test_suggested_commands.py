@@ -76,7 +76,7 @@ def _record_run(place: Workspace, outcome: str) -> None:
         (("runs", "pause"), "done"),
         (("runs", "abort"), "aborted"),
         (("report", "run-2"), "done"),
-        (("rollback",), ""),
+        (("report",), ""),
     ],
 )
 def test_suggested_commands_include_the_given_config(
