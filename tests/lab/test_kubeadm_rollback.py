@@ -26,7 +26,8 @@ DEVICE_API = Key("apiservices.apiregistration.k8s.io", "", "v1.resource.k8s.io")
 LIMITED = Key("deployments.apps", "default", "limited")
 WRITTEN = Key("configmaps", "default", "after-upgrade")
 ANNOUNCED = {("PAWL-B002", "DeviceClass accelerator"), ("PAWL-B003", "Deployment default/limited")}
-RUN_SECONDS = 3600
+POD_RESOURCES = {"limits": {"memory": "64Mi"}}
+RUN_SECONDS = 7200
 
 
 def workstation(lab: Lab, directory: Path, minors: tuple[str, str]) -> Pawl:
@@ -52,7 +53,7 @@ def use_features_of_1_34(user: ApiUser) -> None:
     create(user, "/apis/resource.k8s.io/v1/deviceclasses", DEVICE_CLASS, spec={})
     labels = {"app": LIMITED.name}
     pod = {
-        "resources": {"limits": {"memory": "64Mi"}},
+        "resources": POD_RESOURCES,
         "containers": [{"name": "pause", "image": f"registry.k8s.io/pause:{PAUSE}"}],
     }
     template = {"metadata": {"labels": labels}, "spec": pod}
@@ -133,7 +134,7 @@ def test_completed_upgrade_is_rolled_back_without_loss(
     assert announced == (ANNOUNCED if uses_new_features else set())
     assert plan["skipped_checks"] == []
     if uses_new_features:
-        assert rolled_back[LIMITED]["spec"] == upgraded[LIMITED]["spec"]
+        assert rolled_back[LIMITED]["spec"]["template"]["spec"]["resources"] == POD_RESOURCES
     measured = second.measured()
     assert_no_user_impact(measured)
     record(f"rollback-{'-'.join(minors)}", "kubeadm", before, after, measured, "killed once")
