@@ -23,6 +23,8 @@ _GROUPS = (
     "kubescheduler.config.k8s.io",
 )
 """The configuration groups for which the release data lists every kind."""
+_API_SERVER = ("apiserver.config.k8s.io", "apiserver.k8s.io")
+"""Two names for mostly the same kinds, of which the release data lists only some."""
 _KUBEADM_VERSIONS = ("v1beta1", "v1beta2", "v1beta3", "v1beta4", "v1")
 _ARGUMENTS = (
     "apiServer.extraArgs",
@@ -45,13 +47,18 @@ class ConfigFormats:
     def __init__(self, release_data: ReleaseData, target: str) -> None:
         self._release_data, self._target = release_data, target
         self._added = {(r.group, r.version, r.kind): r.added for r in release_data.configurations}
+        shared = [r for r in release_data.configurations if r.group in _API_SERVER]
+        self._added |= {(g, r.version, r.kind): r.added for r in shared for g in _API_SERVER}
+        self._server_kinds = {(g, r.kind) for r in shared for g in _API_SERVER}
 
     def may_match(self, api_version: str, kind: str, text: bytes) -> bool:
-        return api_version.partition("/")[0] in _GROUPS
+        group, _, version = api_version.partition("/")
+        is_known = group in _GROUPS or (group, kind) in self._server_kinds
+        return is_known and version.isalnum()  # A template can contain a placeholder.
 
     def findings(self, info: ObjectInfo) -> Iterator[LintFinding]:
         group, _, version = info.api_version.partition("/")
-        if group not in _GROUPS or not version.isalnum():  # A template can contain a placeholder.
+        if not self.may_match(info.api_version, info.kind, b""):
             return
         name, added = (
             f"{info.api_version} {info.kind}",
@@ -67,7 +74,7 @@ class ConfigFormats:
             return
         if (group, version) == (KUBEADM, "v1beta4"):  # Earlier releases have it as an experiment.
             added = str(KUBEADM_V1BETA4_SINCE)
-        if added and minor_sort_key(added) > minor_sort_key(self._target):
+        if added and not info.embedded_in and minor_sort_key(added) > minor_sort_key(self._target):
             message = f"{name} exists only in {added} and later"
             yield info.finding("api-too-new", Severity.BLOCKER, message, minor=added)
         if group == KUBEADM and version in _KUBEADM_VERSIONS:

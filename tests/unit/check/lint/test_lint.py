@@ -878,6 +878,9 @@ def test_every_rule_is_documented() -> None:
     ("api", "kind", "body", "target", "codes"),
     [
         ("kubelet.config.k8s.io/v1", "KubeletConfiguration", "", "1.34", ["api-unknown"]),
+        ("apiserver.config.k8s.io/v1beta1", "EncryptionConfiguration", "", "1.34", ["api-unknown"]),
+        ("apiserver.config.k8s.io/v1beta1", "TracingConfiguration", "", "1.34", []),
+        ("apiserver.config.k8s.io/v1", "WebhookAdmissionConfiguration", "", "1.34", []),
         ("audit.k8s.io/v1", "AuditPolicy", "", "1.34", ["api-unknown"]),
         ("kubelet.config.k8s.io/v1", "CredentialProviderConfig", "", "1.34", []),
         ("kubeadm.k8s.io/v1beta4", "InitConfiguration", "", "1.30", ["api-too-new"]),
