@@ -40,6 +40,8 @@ from support.versioned_apiserver import api_server
 
 pytestmark = [needs_sandbox, pytest.mark.conda, pytest.mark.full]
 CONTAINER = {"name": "app", "image": "registry.invalid/app:1"}
+RESTARTS = {"R003 StatefulSet shop/db0", "R003 StatefulSet shop/db1"}
+"""1.33 restarts StatefulSets whose revision 1.34 created (see kubernetes/kubernetes#134773)."""
 JOB = (
     "/apis/batch/v1/namespaces/shop/jobs",
     named(
@@ -99,24 +101,16 @@ def findings(
     return scanned, summarize(result.findings)
 
 
-@pytest.mark.parametrize(
-    ("new", "old"), [("1.34.3", "1.33.4"), ("1.33.4", "1.32.3"), ("1.31.4", "1.30.3")]
-)
-def test_cluster_that_uses_nothing_new_has_no_finding(tmp_path: Path, new: str, old: str) -> None:
-    defaults = deployment("defaults", hostUsers=True, resources={})
-    assert findings(tmp_path, new, old, JOB, defaults) == (set(), set())
-
-
-def test_1_33_hides_a_device_class_and_drops_pod_level_resources(tmp_path: Path) -> None:
+def test_1_31_cannot_decode_a_newer_storage_version(tmp_path: Path) -> None:
     scanned, rehearsed = findings(
         tmp_path,
-        "1.34.3",
-        "1.33.4",
-        ("/apis/resource.k8s.io/v1/deviceclasses", named("gpu", spec={})),
-        deployment("limited", resources={"limits": {"memory": "64Mi"}}),
+        "1.32.3",
+        "1.31.4",
+        ("/apis/resource.k8s.io/v1alpha3/deviceclasses", named("gpu", spec={})),
+        flags=("--feature-gates=DynamicResourceAllocation=true", "--runtime-config=api/all=true"),
     )
-    assert scanned == {"B002 DeviceClass gpu", "B003 Deployment shop/limited resources"}
-    assert rehearsed == scanned
+    assert scanned == {"B001 resource deviceclasses.resource.k8s.io"}
+    assert scanned <= rehearsed
 
 
 def test_1_32_hides_a_service_range_drops_a_field_and_rejects_a_value(tmp_path: Path) -> None:
@@ -133,13 +127,22 @@ def test_1_32_hides_a_service_range_drops_a_field_and_rejects_a_value(tmp_path: 
     assert rehearsed == {*both, "B007 Deployment shop/search"}
 
 
-def test_1_31_cannot_decode_a_newer_storage_version(tmp_path: Path) -> None:
+def test_1_33_hides_a_device_class_and_drops_pod_level_resources(tmp_path: Path) -> None:
     scanned, rehearsed = findings(
         tmp_path,
-        "1.32.3",
-        "1.31.4",
-        ("/apis/resource.k8s.io/v1alpha3/deviceclasses", named("gpu", spec={})),
-        flags=("--feature-gates=DynamicResourceAllocation=true", "--runtime-config=api/all=true"),
+        "1.34.3",
+        "1.33.4",
+        ("/apis/resource.k8s.io/v1/deviceclasses", named("gpu", spec={})),
+        deployment("limited", resources={"limits": {"memory": "64Mi"}}),
     )
-    assert scanned == {"B001 resource deviceclasses.resource.k8s.io"}
-    assert scanned <= rehearsed
+    assert scanned == {"B002 DeviceClass gpu", "B003 Deployment shop/limited resources"}
+    assert rehearsed == scanned | RESTARTS
+
+
+@pytest.mark.parametrize(
+    ("new", "old"), [("1.34.3", "1.33.4"), ("1.33.4", "1.32.3"), ("1.31.4", "1.30.3")]
+)
+def test_cluster_that_uses_nothing_new_has_no_blocker(tmp_path: Path, new: str, old: str) -> None:
+    defaults = deployment("defaults", hostUsers=True)
+    restarts = RESTARTS if new == "1.34.3" else set()
+    assert findings(tmp_path, new, old, JOB, defaults) == (set(), restarts)

@@ -66,4 +66,5 @@ def _dropped_fields(comparison: Comparison) -> Iterator[tuple[str, str, str]]:
 
 
 def _subject(text: str) -> Subject:
-    return Subject.of(*text.partition(" ")[::2])
+    """Parse "Kind namespace/name". A list of several objects is kept as text."""
+    return Subject(text) if ", " in text else Subject.of(*text.rpartition(" ")[::2])

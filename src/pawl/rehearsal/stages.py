@@ -171,7 +171,7 @@ class StageRunner:
         omitted = (*NEVER_REHEARSED, *self._omitted, *sorted(self._plane.omitted))
         return Rehearsal(
             verdict=verdict,
-            reason=reason if verdict is Verdict.NOT_REHEARSED else "",
+            reason=reason if verdict is Verdict.NOT_REHEARSED or self._inputs.rollback else "",
             stages=tuple(self._results),
             not_rehearsed=tuple(dict.fromkeys(omitted)),
             replaced_flags=tuple(sorted(self._plane.replaced_flags)),

@@ -60,7 +60,8 @@ class Rehearsal(msgspec.Struct, frozen=True, kw_only=True):
     """The result of one rehearsal, and the inputs that it is valid for.
 
     Attributes:
-        reason: Why the verdict is `NOT_REHEARSED`, and how to fix it. Otherwise "".
+        reason: Why the verdict is `NOT_REHEARSED`, and how to fix it. Otherwise "", unless a
+            rehearsal of only a rollback is incomplete: its findings can be waived.
         not_rehearsed: Everything that the rehearsal did not cover, one phrase per item.
         replaced_flags: The flags that differed from production, as "component --flag".
         snapshot_revision: The etcd revision of the snapshot.

@@ -10,19 +10,22 @@ from msgspec.structs import replace
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.settings.layout import CONTROL_PLANE
 
+_SYSTEM_MANAGERS = (*CONTROL_PLANE, "api-priority-and-fairness-")
+
+
+def _writes(item: Mapping[str, Any]) -> list[dict[str, Any]]:
+    entries = item["metadata"].get("managedFields") or ()
+    return [entry for entry in entries if entry.get("subresource") != "status"]
+
 
 def client_writes(item: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Return an object's `managedFields` entries, except for those of the control plane."""
-    return [
-        entry
-        for entry in item["metadata"].get("managedFields") or ()
-        if not entry.get("manager", "").startswith((*CONTROL_PLANE, "api-priority-and-fairness-"))
-    ]
+    """Return an object's `managedFields` entries, except for its status and the control plane."""
+    return [w for w in _writes(item) if not w.get("manager", "").startswith(_SYSTEM_MANAGERS)]
 
 
 def is_system_object(item: Mapping[str, Any]) -> bool:
     """Return whether only the control plane wrote an object, such as the default ServiceCIDR."""
-    return bool(item["metadata"].get("managedFields")) and not client_writes(item)
+    return bool(_writes(item)) and not client_writes(item)
 
 
 def hidden_object(subject: Subject, old: str) -> Finding:

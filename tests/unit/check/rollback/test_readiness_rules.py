@@ -24,8 +24,12 @@ DATA = default_release_data()
 LIMITS = {"limits": {"memory": "1Gi"}}
 
 
-def item(api: str, kind: str, by: str = "helm", meta: Json | None = None, **spec: Any) -> Json:
-    metadata = {"name": "a", "managedFields": [{"manager": by, "apiVersion": api}], **(meta or {})}
+def item(api: str, kind: str, meta: Json | None = None, **spec: Any) -> Json:
+    metadata = {
+        "name": "a",
+        "managedFields": [{"manager": "helm", "apiVersion": api}],
+        **(meta or {}),
+    }
     return {"apiVersion": api, "kind": kind, "metadata": metadata, "spec": spec}
 
 
@@ -73,6 +77,7 @@ def test_feature_is_reported_only_for_its_own_version(new: int, used: Json, expe
 def test_defaults_and_system_objects_are_not_reported(new: int) -> None:
     container = {"env": [{"name": "A_b.c"}], "securityContext": {"procMount": "Default"}}
     annotated = {"annotations": {"container.apparmor.security.beta.kubernetes.io/a": "unconfined"}}
+    system = [{"manager": "kube-apiserver"}, {"manager": "controller", "subresource": "status"}]
     retain = {"whenDeleted": "Retain", "whenScaled": "Retain"}
     assert not check(
         new,
@@ -84,7 +89,7 @@ def test_defaults_and_system_objects_are_not_reported(new: int) -> None:
         item("v1", "PersistentVolumeClaim", resources={"requests": {"storage": "1Gi"}}),
         item("v1", "Pod", meta=annotated, securityContext=APP_ARMOR),
         item("v1", "Pod", resources=LIMITS) | {"status": {"phase": "Succeeded"}},
-        item("networking.k8s.io/v1", "ServiceCIDR", by="kube-apiserver"),
+        item("networking.k8s.io/v1", "ServiceCIDR", meta={"managedFields": system}),
     )
 
 
