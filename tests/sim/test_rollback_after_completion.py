@@ -8,8 +8,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from pawl.app.rollback import find_rollback
 from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
+from pawl.core.engine import upgrade_records
 from pawl.core.model.errors import Refused
+from pawl.core.model.findings import finding
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.config import KubesprayConfig
 from pawl.core.model.version import Minor
@@ -118,6 +121,8 @@ async def test_rollback_needs_no_journal_old_binaries_or_original_nodes(kubeadm:
         replace(h, name=host.name) if h.name == "worker-2" else h for h in cluster.config.hosts
     )
     cluster.config = replace(cluster.config, hosts=tuple(hosts))
+    with pytest.raises(Refused, match=f"upgraded again after 1.37.0.*pawl rollback {RUN}"):
+        await find_rollback(cluster.session())
     plan = await rollback_plan(cluster, "")
     kinds = [s.action.kind for s in plan.steps]
     assert set(kinds[: kinds.count("stage-binaries")]) == {"stage-binaries"}
@@ -193,3 +198,45 @@ async def test_kubespray_inventory_lines_keep_the_format_of_the_upgrade() -> Non
     cluster.config = replace(cluster.config, kubespray=KubesprayConfig())
     await upgrade(cluster, "1.32.0")
     assert "kube_version: 1.31.0" in ((await rollback_plan(cluster)).kubespray_inventory or ())
+
+
+@virtual
+async def test_rollback_repairs_the_workers_that_the_new_kubelet_broke() -> None:
+    cluster = small_cluster(kubeadm=True, workers=3)
+    before = running_components(cluster.state())
+    await upgrade(cluster)
+    for name in ("worker-2", "worker-3"):
+        cluster.world.hosts[name].units["kubelet"].state = "failed"
+    await cluster.session().clock.sleep(120)
+    assert sum(not node.ready for node in cluster.state().nodes) == 2
+    await complete(cluster, await rollback_plan(cluster), "back")
+    assert running_components(cluster.state()) == before
+
+
+@virtual
+async def test_rollback_lists_current_drain_blockers_and_drops_old_waivers() -> None:
+    cluster = small_cluster()
+    waived = replace(finding("W105", "pod shop/debug", "", ""), waived="only for this upgrade")
+    plan = replace(build_plan(cluster, Target(kubernetes="1.37.0")), findings=(waived,))
+    await complete(cluster, plan.with_digest(), RUN)
+    database = Deployment(namespace="shop", name="db", replicas=2, minimum=2, kind="StatefulSet")
+    cluster.world.pods.deployments.append(database)
+    cluster.world.settle()
+    await cluster.session().clock.sleep(60)
+    rollback = await rollback_plan(cluster)
+    assert not rollback.accepts(waived.code, waived.subject)
+    assert any("db" in f.subject and not f.is_blocking for f in rollback.findings)
+
+
+@virtual
+async def test_record_of_another_version_or_with_unverifiable_images_is_refused() -> None:
+    cluster = small_cluster(kubeadm=True)
+    await upgrade(cluster)
+    kube, state, records = cluster.session().kube, cluster.state(), cluster.world.records
+    hosts = tuple(replace(host, ssh=False) for host in state.hosts)
+    with pytest.raises(Refused, match="no SSH access"):
+        await upgrade_records.read(kube, replace(state, hosts=hosts))
+    records["pawl-upgrade-1.38"] = records["pawl-upgrade-1.37"]
+    servers = tuple(replace(server, version="1.38.0") for server in state.api_servers)
+    with pytest.raises(Refused, match=r"does not upgrade to 1\.38"):
+        await upgrade_records.read(kube, replace(state, api_servers=servers))

@@ -51,6 +51,14 @@ async def test_findings_block_the_plan_and_later_ones_stop_the_run(tmp_path: Pat
     assert [f.code for f in clean.findings] == ["PAWL-C029"]
     assert [check.name for check in clean.skipped_checks] == ["rehearsal of the rollback"]
 
+    def fail() -> None:
+        raise Unreachable("timeout")
+
+    session: Any = cluster.session()
+    session.sandbox_blocker = fail
+    with pytest.raises(Refused, match=r"B006 rehearsal result: .*timeout"):
+        await find_rollback(session, RUN)
+
     cluster.world.manifests += [device_class(f"gpu{number}") for number in range(6)]
     with pytest.raises(Refused, match=r"B002 DeviceClass gpu5: .* Owner: ml\..*pawl check waive"):
         await rollback_plan()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from functools import partial
 
 import msgspec
@@ -33,7 +32,8 @@ from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
-from pawl.core.model.run_state import ENDED
+from pawl.core.model.run_state import ENDED, RunState
+from pawl.core.model.version import Version
 from pawl.core.planning.rollback.paths import RollbackOption, previous_version_path
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.ports.lock import check_free
@@ -71,7 +71,7 @@ async def find_rollback(
             available ones), or no run was specified and the latest run is itself a rollback.
     """
     journal = cluster.journal
-    run_id = run or await _latest_run(cluster)
+    run_id, hints = (run, []) if run else await _latest_run(cluster)
     check_free(cluster.lock)
     found = await find_rollback_options(cluster, run_id)
     run_id = found.view.run
@@ -85,7 +85,7 @@ async def find_rollback(
                 *refused.reasons,
                 *found.missing_snapshots,
                 *describe_rollback_paths(found.paths, run_id),
-                *([] if run else _earlier_upgrade_hint(cluster, run_id)),
+                *hints,
             ]
         ) from None
     if selected.plan is not None:
@@ -96,29 +96,40 @@ async def find_rollback(
     )
 
 
-async def _latest_run(cluster: Cluster) -> str:
-    """Return the journal's latest run, or "" if the cluster was last upgraded from elsewhere."""
-    if not (runs := cluster.journal.runs()):
-        return ""
-    view = read_run_state(cluster.journal, runs[0])
-    with suppress(PawlError):  # The journal is sufficient.
+async def _latest_run(cluster: Cluster) -> tuple[str, list[str]]:
+    """Return the latest run ("" if none is known), and the commands that roll back the upgrades
+    before it. Raise `Refused` if that run is a rollback, or is missing from the journal and from
+    the cluster's records."""
+    journal, runs = cluster.journal, cluster.journal.runs()
+    latest, recorded = next(iter(runs), ""), None
+    view = read_run_state(journal, latest) if latest else RunState()
+    upgrades = [*installing_runs(journal).values()][:1]
+    upgrades = [run for run in upgrades if not read_run_state(journal, run).is_rollback]
+    try:
         state = await observe_with_retry(cluster.observer, cluster.clock)
-        if recorded := await upgrade_records.read(cluster.kube, state):
-            plan, upgrade = recorded
-            if upgrade.run not in runs and plan.source.taken_at > (view.started_at or 0.0):
-                return ""
-    if cluster.journal.plan(view.plan).is_rollback:
-        raise Refused([_already_rollback_error(runs[0], view.outcome)])
-    return runs[0]
-
-
-def _earlier_upgrade_hint(cluster: Cluster, latest: str) -> list[str]:
-    """Return the command that rolls back the last upgrade, if the latest run was not an upgrade."""
-    journal = cluster.journal
-    run = next(iter(installing_runs(journal).values()), latest)
-    if run == latest or read_run_state(journal, run).is_rollback:
-        return []
-    return [f"The latest run was not an upgrade. To roll back the last one: pawl rollback {run}"]
+        recorded = await upgrade_records.read(cluster.kube, state)
+    except PawlError:
+        if not latest:  # Otherwise, the journal is sufficient.
+            raise
+    if recorded:
+        plan, upgrade = recorded
+        upgrades.append(upgrade.run)
+        if upgrade.run not in runs and plan.source.taken_at >= (view.started_at or 0.0):
+            installed = Version.parse(plan.target.kubernetes)
+            if any(a.version and Version.parse(a.version) > installed for a in state.api_servers):
+                reason = (
+                    f"PAWL-P008 The API servers were upgraded again after {installed}, and this "
+                    f"journal lacks that run. To revert only that patch, run `pawl plan --to "
+                    f"{installed}`. To return to the previous minor version, run `pawl rollback "
+                    f"{upgrade.run}`."
+                )
+                raise Refused([reason])
+            return upgrade.run, []
+    earlier = (run for run in dict.fromkeys(upgrades) if run != latest)
+    hints = [f"To roll back an earlier upgrade: pawl rollback {run}" for run in earlier]
+    if latest and journal.plan(view.plan).is_rollback:
+        raise Refused([_already_rollback_error(latest, view.outcome), *hints])
+    return latest, hints
 
 
 async def run_rollback(

@@ -94,7 +94,8 @@ async def find_rollback_options(session: ClusterPorts, run: str) -> RollbackOpti
         ]
         reasons.append(
             "pawl needs the full cluster state to determine the available rollback paths. "
-            "Restore the unavailable components first."
+            "Restore the unavailable components first. Remove a worker that is permanently lost "
+            "with `kubectl delete node NAME`."
         )
         raise Refused(reasons)
     state = await upgrade_records.with_compatibility_floor(session.kube, state)

@@ -26,7 +26,7 @@ from pawl.check.rollback.objects import ObjectCheck
 from pawl.check.rollback.versions import Downgrade
 from pawl.core.model import waivers
 from pawl.core.model.dates import iso_date
-from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.errors import ArtifactError, PawlError, Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding, Location, Subject, finding
 from pawl.core.model.plan import Plan, SkippedCheck
@@ -79,6 +79,8 @@ async def with_readiness(
         reason = rehearsal.reason
     except PawlError as error:
         reason = " ".join(str(error).split())
+        if not isinstance(error, ArtifactError):  # Without binaries, no rehearsal can run here.
+            found.append(unread_source("rehearsal result", reason))
     skipped |= {"rehearsal of the rollback": reason.rstrip(".")} if reason else {}
 
     lookup = owner_lookup(facts, load_ownership(config.findings.owners))

@@ -35,6 +35,7 @@ from pawl.core.model.plan import Plan, Step, Target
 from pawl.core.model.plural import counted
 from pawl.core.model.run_state import WAITING, RunState
 from pawl.core.model.settings.policy import PolicyConfig
+from pawl.core.model.version import Version
 from pawl.core.preflight import drift, interrupted, invariants, quorum
 from pawl.core.scheduling import scheduling
 
@@ -333,7 +334,7 @@ def _start_blocker(
         why = _control_plane_blocker(action, state)
         if why:
             return why
-    if action.node:
+    if action.node and not _reverts_failed_node(action, state):
         why = _node_blocker(action.node, state, busy)
         if why:
             return why
@@ -369,6 +370,14 @@ def _control_plane_blocker(action: Action, state: ClusterState) -> str | None:
     if not out or action.location in out:
         return None
     return f"{next(iter(out.values()))}, so {action.location} cannot be taken out of service."
+
+
+def _reverts_failed_node(action: Action, state: ClusterState) -> bool:
+    """Return whether the action rolls back a NotReady node, which removes no capacity."""
+    node = state.node(action.node)
+    if not (isinstance(action, UpgradeNode) and action.source) or node is None or node.ready:
+        return False
+    return Version.parse(action.target) < Version.parse(action.source)
 
 
 def _node_blocker(node: str, state: ClusterState, running: list[Step]) -> str | None:

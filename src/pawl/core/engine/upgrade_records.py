@@ -13,7 +13,7 @@ import zlib
 import msgspec
 from msgspec.structs import replace
 
-from pawl.core.model.actions import UpgradeApiServer
+from pawl.core.model.actions import UpgradeAddOns, UpgradeApiServer
 from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts.cluster import ClusterState
@@ -74,6 +74,12 @@ async def read(kube: Kube, state: ClusterState) -> tuple[Plan, RunState] | None:
         plan = decode(zlib.decompressobj().decompress(packed, MAX_PLAN_BYTES))
         if not re.fullmatch(r"\w[\w-]{0,63}", data.get("run", ""), re.ASCII):
             raise ValueError("its run ID is invalid")
+        if minor not in _new_minors(plan):
+            raise ValueError(f"its plan does not upgrade to {minor}")
+        # Without SSH, only another ConfigMap confirms the plan, so it must not select images.
+        has_ssh = any(h.ssh and "control-plane" in h.roles for h in state.hosts)
+        if not has_ssh and any(isinstance(s.action, UpgradeAddOns) for s in plan.steps):
+            raise ValueError("its plan runs kubeadm, but pawl has no SSH access to the hosts")
     except (ValueError, zlib.error) as error:
         reason = (
             f"PAWL-P008 Cannot read the ConfigMap kube-system/{_name(minor)}: {error}. Use the "

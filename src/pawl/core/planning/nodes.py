@@ -157,7 +157,7 @@ def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version) -> Non
     """Add the steps that roll these nodes back to an older kubelet version.
 
     The skew policy must allow that version. There is no canary, because the cluster ran the version
-    before. A node that an interrupted step left cordoned goes first, and then the workers.
+    before. Nodes that are NotReady or that pawl left cordoned go first, and then the workers.
     """
 
     def add_steps(node: Node) -> None:
@@ -180,7 +180,7 @@ def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version) -> Non
 
     pools: dict[str, list[Node]] = {}
     for node in rollout_order(draft, nodes):
-        if markers.is_cordoned_by_pawl(node):
+        if markers.is_cordoned_by_pawl(node) or not node.ready:
             add_steps(node)
         else:
             pools.setdefault(draft.state.pool_of(node), []).append(node)

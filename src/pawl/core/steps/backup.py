@@ -22,8 +22,8 @@ from pawl.core.steps import etcd_health, staging
 from pawl.core.steps.executors import performs
 
 MAX_SNAPSHOT_AGE_SECONDS = 600.0
-"""The maximum age in seconds of the etcd snapshot when an upgrade becomes irreversible (the point
-of no return). If the snapshot is older because the approval came late, pawl takes a new one."""
+"""The maximum age in seconds of the etcd snapshot at a point of no return. If the snapshot is older
+because the approval came late, pawl takes a new one."""
 
 
 def backup_directory(ctx: Context) -> Path:

@@ -189,8 +189,8 @@ async def _forecast(ctx: Context, state: ClusterState) -> DrainForecast | None:
 
 @performs(PointOfNoReturn)
 async def point_of_no_return(action: PointOfNoReturn, ctx: Context) -> str:
-    """Record the approval to continue past the point where the upgrade can be rolled back. Take a
-    new etcd snapshot if the approval came long after the last one.
+    """Record the approval to pass a point of no return. Take a new etcd snapshot if the approval
+    came long after the last one.
 
     The checkpoint's condition is verified both before and after the snapshot.
     """

@@ -68,6 +68,7 @@ from pawl.core.planning.rollback.undo import StepRollback, newest_served, runs_s
 from pawl.core.preflight import canary, interrupted
 from pawl.core.preflight.checks.etcd_store import downgrade_flag_warnings
 from pawl.core.preflight.deletions import ETCD_LOCATION, unfinished_replacements
+from pawl.core.preflight.excluded_workers import workers_of
 
 PREFIX = "rollback/"
 
@@ -244,15 +245,20 @@ def _plan(
             if isinstance(a, NodeAction) and a.maintenance.containerd
         },
     )
-    if release and not interrupted.out_of_service(state, plan.target):
+    is_serving = not interrupted.out_of_service(state, plan.target)
+    if release and is_serving:
         _stage_first(draft, actions)
+    # A NotReady worker stalls DaemonSet rollouts and other drains, and its rollback may repair it.
+    failed = {w.node for w in workers_of(state) if is_serving and w.is_dead and w.problem}
+    _kubelets(draft, [a for a in actions if a.node in failed])
     if actions:
         _uncordon_unchanged_nodes(draft, plan, view, {a.node for a in actions})
     _add_ons(draft, actions, "after")
     _kube_proxies(draft, actions)
     if release and state.groups:  # New workers join with the old kubeadm.
         plan_config_revert(draft, release)
-    _nodes(draft, actions)
+    _worker_groups(draft, actions)
+    _kubelets(draft, [a for a in actions if a.node not in failed])
     roll_back_containerd(draft)
     has_node_steps = any(step.phase == "nodes" for step in draft.steps)
     if release and has_node_steps and "scan" not in config.findings.skip:
@@ -278,8 +284,16 @@ def _plan(
     draft.add(
         "verify", VerifyUpgrade(), why="Verifies that every component runs its previous version."
     )
-    # The gate checks a rollback's evictions and deletions against its own findings.
-    waived = (f for f in plan.findings if f.waived and f.code.startswith(("PAWL-W", ETCD_LOCATION)))
+    # The gate checks a rollback's evictions and deletions against its own findings and the waiver
+    # file. The workload waivers of a completed upgrade may have expired or been revoked since.
+    is_past = view.outcome == "done" and (release is not None or view.started_at is None)
+    codes = ETCD_LOCATION if is_past else ("PAWL-W", ETCD_LOCATION)
+    waived = (f for f in plan.findings if f.waived and f.code.startswith(codes))
+    warnings += tuple(
+        replace(o.without_details(), severity=Severity.WARNING)
+        for o in (moves.obstacles if moves else ())
+        if o.severity is Severity.BLOCKER
+    )
     replaced = {s.action.group for s in plan.steps if isinstance(s.action, GroupAction)}
     unfinished = unfinished_replacements(state, replaced)
     warnings += tuple(downgrade_flag_warnings(state, draft.target.etcd))
@@ -391,8 +405,7 @@ def _kube_proxies(draft: Draft, actions: list[AnyAction]) -> None:
             plan_nodes.plan_kube_proxy(draft, node, Version.parse(source))
 
 
-def _nodes(draft: Draft, actions: list[AnyAction]) -> None:
-    in_place = {a.node: a.source for a in actions if isinstance(a, UpgradeNode)}
+def _worker_groups(draft: Draft, actions: list[AnyAction]) -> None:
     for group, version in _publish_previous(draft, actions, "worker"):
         tainted = (n for m in group.active if (n := draft.state.node_on(m.name)))
         draft.add(
@@ -401,6 +414,10 @@ def _nodes(draft: Draft, actions: list[AnyAction]) -> None:
             why="Uncordons the remaining old nodes, so that they can run pods again.",
         )
         groups.plan_worker_group(draft, group, version)
+
+
+def _kubelets(draft: Draft, actions: list[AnyAction]) -> None:
+    in_place = {a.node: a.source for a in actions if isinstance(a, UpgradeNode)}
     for source in dict.fromkeys(in_place.values()):
         nodes = [n for n in draft.state.nodes if in_place.get(n.name) == source]
         plan_nodes.roll_back_nodes(draft, nodes, Version.parse(source))
