@@ -42,7 +42,7 @@ from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, GroupRole
 from pawl.core.model.facts.kubespray import Kubespray
-from pawl.core.model.findings import Finding, Severity, finding
+from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.plan import Origin, Plan, Step, Target
 from pawl.core.model.run_state import ENDED, RunState
 from pawl.core.model.settings.config import Config
@@ -63,9 +63,10 @@ from pawl.core.planning.maintenance_steps import roll_back_containerd
 from pawl.core.planning.planner import source_of
 from pawl.core.planning.restarts import with_api_downtime
 from pawl.core.planning.rollback import scope
+from pawl.core.planning.rollback.caveats import best_effort_warning, downgrade_warning
 from pawl.core.planning.rollback.paths import NOTHING, steps_to_undo
 from pawl.core.planning.rollback.undo import StepRollback, newest_served, runs_source
-from pawl.core.preflight import canary, interrupted
+from pawl.core.preflight import interrupted
 from pawl.core.preflight.checks.etcd_store import downgrade_flag_warnings
 from pawl.core.preflight.deletions import ETCD_LOCATION, unfinished_replacements
 from pawl.core.preflight.excluded_workers import workers_of
@@ -107,10 +108,10 @@ def plan_rollback(
     if finalized:
         actions = [*scope.other_upgrades(plan, actions, state, finalized), *actions]
     warnings = tuple(
-        dict.fromkeys(_best_effort_warning(step, r) for step, r in changed if r.best_effort)
+        dict.fromkeys(best_effort_warning(step, r) for step, r in changed if r.best_effort)
     )
     if finalized:
-        warnings = (_downgrade_warning(finalized),)
+        warnings = (downgrade_warning(finalized),)
     rollback_plan = _plan(
         plan, view, kept, actions, state, config, warnings=warnings, release=finalized, moves=moves
     )
@@ -123,31 +124,6 @@ def plan_rollback(
             ]
         )
     return rollback_plan
-
-
-def _downgrade_warning(release: Version) -> Finding:
-    return finding(
-        "C029",
-        "control plane",
-        f"returns to {release.minor_line} with its current data. Kubernetes does not support "
-        "downgrades in general, and version emulation is an alpha feature. pawl's tests roll back "
-        "real kubeadm clusters from 1.34 and 1.31, and simulate the other versions.",
-        "Review the readiness findings. If the old version fails, upgrade again.",
-        warn=True,
-    )
-
-
-def _best_effort_warning(step: Step, rollback: StepRollback) -> Finding:
-    backup = f"{step.id.partition('/upgrade/')[0]}/{canary.BACKUP}"
-    if isinstance(step.action, GroupAction):
-        backup = f"control-plane/{step.action.target}/backup"
-    return Finding(
-        code="PAWL-C029",
-        severity=Severity.WARNING,
-        subject="control plane",
-        message=rollback.path.description,
-        remedy=f"If the old binary fails, restore the etcd snapshot of step {backup}.",
-    )
 
 
 def plan_before_restore(
