@@ -422,5 +422,6 @@ class Writer:
                 return False
             return True
 
+        acknowledged = set(self.acknowledged)  # The writer may continue during the read.
         eventually("etcd is read", read)
-        return set(self.acknowledged) - {b64decode(kv["key"]).decode() for kv in found}
+        return acknowledged - {b64decode(kv["key"]).decode() for kv in found}
