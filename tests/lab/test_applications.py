@@ -93,6 +93,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: database, namespace: kube-system}
 spec:
+  serviceName: database
   selector: {matchLabels: {app: database}}
   template:
     metadata: {labels: {app: database}}

@@ -33,6 +33,7 @@ from support.sim.harness import (
     run_plan,
     virtual,
 )
+from support.sim.rollback import KillAt
 
 RELEASES = {
     "cilium": "1.16.5 1.17.1 1.17.9 1.18.3 1.19.4 1.20.2",
@@ -190,3 +191,30 @@ def test_dry_run_simulates_a_helm_upgrade() -> None:
     result, changes, _ = dry_run.simulate_run(*run_virtual(scenario()))
     assert result.outcome == "done", result.why
     assert "system/Release/cilium 1.17.9" in [change.target for change in changes]
+
+
+@pytest.mark.parametrize(("is_own", "outcome"), [(True, "done"), (False, "failed")])
+@virtual
+async def test_only_pawls_own_killed_helm_upgrade_is_repeated(is_own: bool, outcome: str) -> None:
+    cluster = new_cluster()
+    cilium = add_release(cluster, "cilium")
+    upgrade = await plan(cluster.session(), ADD_ONS_ONLY)
+    if is_own:
+        with pytest.raises(Crash):
+            await run_plan(cluster, upgrade, hook=KillAt("", "install-add-on"))
+    assert cilium.helm
+    cilium.images = at_release(cilium.images, "1.17.9")
+    cilium.helm = replace(cilium.helm, status="pending-upgrade")
+    result = await run_plan(cluster, upgrade, holder="next")
+    assert (result.outcome, cilium.helm.is_pending) == (outcome, not is_own), result.why
+
+
+@virtual
+async def test_plan_rejects_a_chart_that_requires_a_later_kubernetes_version() -> None:
+    cluster = new_cluster()
+    required = add_release(cluster, "cilium").kube_versions
+    required["41.17.9"] = ">=1.31.0-0"
+    await plan(cluster.session(), ADD_ONS_ONLY)
+    required["41.17.9"] = ">=1.32.0-0"
+    with pytest.raises(Refused, match=r"PAWL-A005 .* on Kubernetes 1\.31"):
+        await plan(cluster.session(), ADD_ONS_ONLY)

@@ -6,10 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.operator_commands import accept_regressions
+from pawl.core.formats.workloads.storage_systems import STORAGE_RESOURCES, storage_items
 from pawl.core.model.conditions import Unknown, Verdict, Violated
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import Aborted
-from pawl.core.model.kube.facts import PodShape, StorageItem
+from pawl.core.model.kube.facts import PodShape
+from pawl.core.model.kube.storage import StorageItem
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import LimitConfig, TimeoutConfig
 from pawl.core.model.waivers import Waiver
@@ -17,7 +19,15 @@ from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment, SimPod
 from pawl.simulator.world import World
 from support.sim.clusters import prepare_node_replacement, prepare_node_upgrade
-from support.sim.harness import RUN, Crash, plan_with_drain_forecast, resume, run_plan, virtual
+from support.sim.harness import (
+    RUN,
+    Crash,
+    build_plan,
+    plan_with_drain_forecast,
+    resume,
+    run_plan,
+    virtual,
+)
 from support.sim.maintenance import cluster_with, cordoned
 from support.sim.rollback import FAST_POLICY, KillAt, roll_back
 
@@ -263,3 +273,29 @@ async def test_pod_that_runs_to_completion_is_awaited_with_a_limit(owner: str) -
     resume(cluster)
     await complete(cluster, plan)
     assert "build" not in {c.target for c in cluster.world.changes}
+
+
+@pytest.mark.parametrize(("change", "waits"), [("reboot", 2), ("retire-machine", 2), ("switch", 0)])
+@virtual
+async def test_estimate_includes_the_wait_for_load_balancers(change: str, waits: int) -> None:
+    plans = (plan_for(with_database(service=s), change) for s in ("ClusterIP", "LoadBalancer"))
+    without, balanced = (sum(step.seconds for step in plan.steps) for plan in plans)
+    assert 5 * waits <= round(balanced - without) <= 10 * waits
+
+
+@virtual
+async def test_control_plane_node_waits_for_storage() -> None:
+    cluster = cluster_with(
+        kubeadm=True, etcd_version="3.6.14", policy=with_database().config.policy
+    )
+    plan = build_plan(cluster, Target(kubernetes="1.37.0"))
+    cluster.world.pods.storage = [DEGRADED]
+    assert "pawl does not drain cp-" in await pause_reason(cluster, plan)
+    assert not times(cluster, "cordon")
+
+
+@pytest.mark.parametrize(("status", "states"), [("Online", []), (None, ["no status"])])
+def test_mayastor_pool_without_a_status_is_unhealthy(status: str | None, states: list[str]) -> None:
+    (row,) = (r for r in STORAGE_RESOURCES if r.system == "Mayastor")
+    pool = {"status": {"cr_state": "Created", "pool_status": status}}
+    assert [item.state for item in storage_items(row, pool)] == states

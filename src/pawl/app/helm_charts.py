@@ -1,15 +1,22 @@
-"""List the chart versions from which the planner chooses the upgrades of Helm releases."""
+"""List the chart versions for the upgrades of Helm releases, and check the chosen ones."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
+
 from msgspec.structs import replace
 
+from pawl.check.inventory.constraint import Constraint
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.model.actions import InstallAddOn
 from pawl.core.model.errors import Refused, StepFailed
 from pawl.core.model.facts.add_ons import with_add_on
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plan import Plan
+from pawl.core.model.version import Minor, Version
+from pawl.core.preflight.add_ons import Schedule
 
 
 async def with_charts(
@@ -39,3 +46,33 @@ async def with_charts(
         charts = dict(chart for chart in listed if not planned or chart in planned)
         state = with_add_on(state, replace(found, helm=replace(found.helm, charts=charts)))
     return state
+
+
+async def planned_chart_findings(
+    cluster: ClusterPorts, state: ClusterState, upgrades: Sequence[Schedule], start: Minor
+) -> list[Finding]:
+    """Return a blocker for each planned chart whose `kubeVersion` excludes the Kubernetes version
+    at its installation. `start` is the version before the first hop.
+
+    Raises:
+        StepFailed: Helm could not download a chart.
+    """
+    found = []
+    for upgrade in upgrades:
+        add_on, installed = upgrade.config, state.add_on(upgrade.config.workload)
+        charts = (installed.helm.charts if installed and installed.helm else None) or {}
+        for version, when, hop in (i for i in upgrade.installs if i.version in charts):
+            minor = max(start, hop if when == "after" else Minor(hop.major, hop.minor - 1))
+            fields = await cluster.add_ons.chart_metadata(add_on, charts[version])
+            with suppress(ValueError):  # Without a valid constraint, the step's dry run decides.
+                required = Constraint(fields.get("kubeVersion", ""))
+                if not any(required.admits(Version.parse(f"{minor}.{p}")) for p in (0, 99)):
+                    message = (
+                        f"would get chart {charts[version]} on Kubernetes {minor}, but that chart "
+                        f"requires kubeVersion {required.text!r}."
+                    )
+                    remedy = "Set another `version` for it, or upgrade it in a separate plan."
+                    found.append(
+                        finding("A005", Subject.of("Helm release", add_on.release), message, remedy)
+                    )
+    return found

@@ -15,7 +15,8 @@ import msgspec
 
 from pawl.core.model.errors import CheckExpired, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Host
-from pawl.core.model.kube.facts import StorageItem, Workloads
+from pawl.core.model.kube.facts import Workloads
+from pawl.core.model.kube.storage import StorageItem
 from pawl.core.model.version import Minor, Version
 from pawl.core.ports.artifacts import Artifact, ArtifactFile, ProgressCallback, ignore_progress
 from pawl.core.ports.etcd import Hash, MemberRevision, Snapshot

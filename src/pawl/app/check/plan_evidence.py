@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from pawl.app.check.release_data import load_addon_table
 from pawl.app.check.waivers import load_acknowledgments
+from pawl.app.helm_charts import planned_chart_findings
 from pawl.app.restart_checks import with_restart_checks
 from pawl.check.changelog.applicability import evaluate_notes
 from pawl.check.changelog.facts import ApiFacts, Facts
@@ -29,7 +30,7 @@ from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.formats.host_config.error_location import locate_error
 from pawl.core.model import waivers
 from pawl.core.model.dates import iso_date
-from pawl.core.model.errors import PawlError, StepFailed, Unreachable
+from pawl.core.model.errors import PawlError, Refused, StepFailed, Unreachable
 from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.facts.host_config import FlagRejection, HostUse
@@ -258,6 +259,13 @@ class PreflightCollector:
         span = skew.api_range(state)
         start = min(span[0], minor) if span else minor
         upgrades = list(schedules(state, target, self.session.config, addons))
+        try:
+            charts = await planned_chart_findings(self.session, state, upgrades, start)
+        except StepFailed as error:
+            raise Refused([f"PAWL-P001 Cannot download a Helm chart: {error}"]) from error
+        replaced = {u.config.release for u in upgrades if u.installs}
+        releases = (replace(r, kube_version="") if r.key in replaced else r for r in facts.releases)
+        facts = replace(facts, releases=tuple(releases))
         inventory = build_inventory(
             facts,
             to=str(minor),
@@ -267,7 +275,7 @@ class PreflightCollector:
             upgrades=upgrades,
         )
         violations = skew_findings(inventory, addons, state, upgrades)
-        return (*plan_findings(inventory), *violations), inventory.unread
+        return (*charts, *plan_findings(inventory), *violations), inventory.unread
 
     async def _validate_flags_on_hosts(
         self, state: ClusterState, target: Target, readings: Sequence[HostConfigSnapshot]

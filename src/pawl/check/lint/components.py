@@ -66,11 +66,8 @@ class Components:
 
     @property
     def relevant_api_versions(self) -> frozenset[str]:
-        """The apiVersions of configuration files that are removed or can set feature gates."""
-        rows = [r for r in self._release_data.configurations if r.kind in (*_CONFIGURES, *_KUBEADM)]
-        return frozenset(
-            (*(api for api, _ in self._gone), *(f"{r.group}/{r.version}" for r in rows))
-        )
+        """The apiVersions of the configuration files of Kubernetes components."""
+        return frozenset(f"{r.group}/{r.version}" for r in self._release_data.configurations)
 
     def may_match(self, api_version: str, kind: str, text: bytes) -> bool:
         """Return whether the object may configure or start a Kubernetes component."""

@@ -28,6 +28,7 @@ from pawl.core.model.settings.add_ons import AddOnConfig, with_version
 from pawl.core.model.version import Version, release_prefix
 
 MAX_OUTPUT_BYTES = 1 << 24
+_CHART_FIELD = re.compile(r"""^(version|appVersion|kubeVersion): ["']?([^"'\n]+)""", re.MULTILINE)
 _STABLE = re.compile(r"v?[0-9]{1,9}(\.[0-9]{1,9}){2}")
 
 
@@ -94,6 +95,9 @@ class LiveAddOns:
             argv += add_on.dry_run or ("--dry-run=server",)
         await self._run(add_on, *argv)
 
+    async def unlock(self, add_on: AddOnConfig) -> None:
+        await helm.fail_pending_upgrade(self._client, add_on.release)
+
     async def roll_back(self, add_on: AddOnConfig, version: str) -> None:
         namespace, name = add_on.release.split("/")
         for revision in await helm.history(self._client, add_on.release):
@@ -123,6 +127,10 @@ class LiveAddOns:
         ]
         return sorted(stable, key=lambda pair: Version.parse(pair[1].partition("+")[0]))
 
+    async def chart_metadata(self, add_on: AddOnConfig, version: str) -> dict[str, str]:
+        argv = ("helm", "show", "chart", add_on.chart, f"--version={version}")
+        return dict(_CHART_FIELD.findall(await self._run(add_on, *argv)))
+
     async def _repository_charts(self, add_on: AddOnConfig) -> list[tuple[str, str]]:
         output = await self._run(
             add_on, "helm", "search", "repo", add_on.chart, "--versions", "-ojson"
@@ -140,10 +148,7 @@ class LiveAddOns:
         found: dict[str, str] = {}
         constraint = "*"
         while True:
-            output = await self._run(
-                add_on, "helm", "show", "chart", add_on.chart, f"--version={constraint}"
-            )
-            fields = dict(re.findall(r'^(appVersion|version): "?([\w.+-]+)', output, re.MULTILINE))
+            fields = await self.chart_metadata(add_on, constraint)
             chart, app = fields.get("version", ""), fields.get("appVersion", "")
             if chart in found or not release_prefix(chart):
                 raise StepFailed(f"Helm's output is not valid. It is in {self._log}.")

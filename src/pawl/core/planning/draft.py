@@ -62,6 +62,7 @@ class Draft:
     releases: Mapping[Minor, Version]
     drain_seconds: Mapping[str, float] = field(default_factory=dict)
     """Seconds until each node's evicted pods are Ready on other nodes, if known."""
+    has_load_balancers: bool = False
     node_groups: tuple[NodeGroup, ...] = ()
     """The groups of nodes that must not all be drained at once."""
     experience: DurationHistory = field(default_factory=dict)
@@ -164,6 +165,12 @@ class Draft:
         extra_seconds += action.rollout_seconds(
             self.state
         ) + api_server_stops.extra_shutdown_seconds(action, self.state)
+        if self.has_load_balancers and (action.REMOVES_MACHINE or action.maintenance):
+            node = self.state.node(action.node)
+            if node and node.load_balancer_exclusion != "other":
+                # The first of the two waits in `exclude_node` overlaps with the drain.
+                wait = self.config.policy.timeouts.service_load_balancers
+                extra_seconds += wait + max(0.0, wait - self.drain_seconds.get(node.name, 0.0))
         seconds, estimate_source = predict.predict_step_seconds(
             action, self.drain_seconds, self.experience, extra_seconds
         )

@@ -151,6 +151,7 @@ def plan(
             **{Minor.parse(m): Version.parse(v) for m, v in (releases or {}).items()},
         },
         drain_seconds=facts.moves.drain_seconds if facts.moves else {},
+        has_load_balancers=bool(facts.moves and facts.moves.has_load_balancers),
         node_groups=facts.moves.node_groups if facts.moves else (),
         experience=experience or {},
         binaries=facts.binaries,

@@ -28,6 +28,15 @@ class AddOns(Protocol):
         the application version `since` on, oldest chart first. Raises `StepFailed`."""
         ...
 
+    async def chart_metadata(self, add_on: AddOnConfig, version: str) -> dict[str, str]:
+        """Return the `version`, `appVersion` and `kubeVersion` fields of a chart version, as far as
+        they are set. Raises `StepFailed`."""
+        ...
+
+    async def unlock(self, add_on: AddOnConfig) -> None:
+        """Mark the pending upgrade of a Helm release as failed, after Helm was killed."""
+        ...
+
     async def roll_back(self, add_on: AddOnConfig, version: str) -> None:
         """Roll a Helm release back to its last successful revision with this application version.
         Raises `StepFailed`."""

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from pawl.core.model.kube.facts import StorageItem, Workloads
+from pawl.core.model.kube.facts import Workloads
+from pawl.core.model.kube.storage import StorageItem
 
 
 class WorkloadReader(Protocol):

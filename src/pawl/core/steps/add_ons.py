@@ -23,6 +23,8 @@ from pawl.core.steps.pod_network import require_pod_network
 
 INSTANCE_POLL_SECONDS = 5.0
 """Static pods, units and Helm releases are polled slowly, because each poll lists many objects."""
+HELM_STARTED = "helm started"
+"""The milestone of a step that may have left a pending revision in its Helm release."""
 
 
 @performs(UpgradeAddOns)
@@ -114,9 +116,9 @@ async def _deploy_release(action: InstallAddOn, settings: AddOnConfig, ctx: Cont
     """Upgrade or roll back a Helm release, unless it already has the new version."""
     workload = action.workload
 
-    async def is_deployed() -> bool:
+    async def has_status(status: str) -> bool:
         helm = (await _read(ctx, workload)).helm
-        return helm is not None and (helm.version, helm.status) == (action.new, "deployed")
+        return helm is not None and (helm.version, helm.status) == (action.new, status)
 
     async def pending_operation() -> str | None:
         ctx.safe_point()
@@ -127,30 +129,37 @@ async def _deploy_release(action: InstallAddOn, settings: AddOnConfig, ctx: Cont
             else None
         )
 
-    # Helm can outlive a killed pawl process. If Helm was killed too, only a rollback is possible.
-    if not action.is_rollback and (why := await ctx.poll(pending_operation, settings.timeout)):
+    # Helm can outlive a killed pawl process. It was killed too if it exceeds its own timeout.
+    why = None
+    if not action.is_rollback:
+        why = await ctx.poll(pending_operation, settings.timeout, INSTANCE_POLL_SECONDS)
+    was_killed = why and ctx.has_reached(HELM_STARTED) and await has_status("pending-upgrade")
+    if why and not was_killed:
         namespace, name = settings.release.split("/")
         raise StepFailed(
             f"{why}. If Helm is no longer running, run `helm rollback -n {namespace} {name}`, "
             "then `pawl run`."
         )
-    if await is_deployed():
+    if await has_status("deployed"):
         return
     if not action.is_rollback and release_of(await _read(ctx, workload)) == action.old:
         await _wait_for_rollout(ctx, workload)
     conditions = [partial(_can_install, action, ctx)]
     await gate.require(ctx, *conditions)
-    if not action.is_rollback:
+    if not (action.is_rollback or was_killed):
         await ctx.ports.add_ons.install(settings, action.charts[action.new], dry_run=True)
         ctx.safe_point()
+    ctx.reach(HELM_STARTED)
     ctx.waiting(f"Helm is installing {name_of(workload)} {action.new}.")
     target = f"{workload} {action.new}"
     async with gate.destructive(ctx, "install-add-on", target, conditions, on_host=False):
         if action.is_rollback:
             await ctx.ports.add_ons.roll_back(settings, action.new)
         else:
+            if was_killed:
+                await ctx.ports.add_ons.unlock(settings)
             await ctx.ports.add_ons.install(settings, action.charts[action.new])
-    if not await is_deployed():
+    if not await has_status("deployed"):
         raise StepFailed(
             f"Helm succeeded, but release {settings.release} does not have version {action.new}. "
             "Check it with `helm history`."

@@ -138,7 +138,7 @@ async def drain_and_maintain(ctx: Context, action: NodeAction, *, required: bool
     """Drain the node, run its hooks, and restart its host if the step requires that. See
     `cordon_and_drain` for `required` and the errors."""
     if not ctx.has_reached(DRAINED):
-        if action.drain and not required:
+        if action.drain:
             await wait_for_storage(ctx, action.node)
         # A hook may repair the boot configuration, which is checked again after the hooks.
         reboots = action.maintenance.reboot == "always" and not action.maintenance.hooks

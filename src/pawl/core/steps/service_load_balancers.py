@@ -8,21 +8,17 @@ from __future__ import annotations
 
 from pawl.core.drain.execution.drain_order import DrainOrder
 from pawl.core.drain.execution.node_markers import observe_nodes
+from pawl.core.drain.planning.forecast import has_load_balancers
 from pawl.core.engine.context import Context
 
 BALANCED, WITHDRAWN = "service load balancers", "withdrawn"
 """The milestone of a step whose node must leave load balancers, and its value after the wait."""
-NODE_PORT_CONTROLLER = "aws-load-balancer-controller"
-"""The image of a controller that also sends the traffic of Ingresses to NodePort Services."""
 
 
 def record_load_balancers(ctx: Context, order: DrainOrder) -> None:
     """Record whether the step interrupts the traffic of a load balancer. A kubelet upgrade alone
     does not, but a hook may."""
-    action, types = ctx.step.action, {s.type for s in order.facts.services}
-    images = (image for c in order.facts.controllers for image in c.shape.images)
-    uses_node_ports = "NodePort" in types and any(NODE_PORT_CONTROLLER in i for i in images)
-    is_balanced = order.gaps or "LoadBalancer" in types or uses_node_ports
+    action, is_balanced = ctx.step.action, order.gaps or has_load_balancers(order.facts)
     if is_balanced and (action.REMOVES_MACHINE or action.maintenance):
         ctx.reach(BALANCED)
 

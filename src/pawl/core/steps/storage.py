@@ -9,7 +9,7 @@ from pawl.core.drain.planning.replicated_storage import UNHEALTHY, last_replicas
 from pawl.core.engine.context import Context
 from pawl.core.model.events import Milestone
 from pawl.core.model.facts.markers import is_cordoned_by_pawl
-from pawl.core.model.kube.facts import StorageItem
+from pawl.core.model.kube.storage import StorageItem
 from pawl.core.model.outages import Regression
 from pawl.core.model.run_state import UNHEALTHY_STORAGE
 from pawl.core.steps.applications import pause_for

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.add_ons import at_release
 from pawl.core.model.facts.workloads import AddOn, Images
@@ -35,12 +37,22 @@ class SimAddOns(SimPort):
         helm = (await self._call_api()).add_ons[add_on.workload].helm
         return list(helm.charts.items()) if helm and helm.charts else []
 
+    async def chart_metadata(self, add_on: AddOnConfig, version: str) -> dict[str, str]:
+        found = (await self._call_api()).add_ons[add_on.workload]
+        return {"kubeVersion": found.kube_versions.get(version, "")}
+
+    async def unlock(self, add_on: AddOnConfig) -> None:
+        found = (await self._call_api()).add_ons[add_on.workload]
+        found.helm = found.helm and replace(found.helm, status="failed")
+
     async def _deploy(self, add_on: AddOnConfig, version: str, *, dry_run: bool) -> None:
         await self._process.spend(COMMAND_SECONDS)
         world = await self._call_api()
         found, target = world.add_ons[add_on.workload], f"{add_on.workload} {version}"
         if version in found.unknown:
             raise StepFailed(f"the command that installs {target} did not succeed.")
+        if not dry_run and found.helm and found.helm.status == "failed":
+            found.helm = replace(found.helm, status="deployed")
         images = at_release(found.images, version)
         if not dry_run and found.roll(images, world.now, len(world.nodes)):
             world.changed("install-add-on", target)

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING
 from pawl.core.model.conditions import Verdict
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Taint, Unread
-from pawl.core.model.kube.facts import PodShape, StorageItem
+from pawl.core.model.kube.facts import PodShape
 from pawl.core.model.kube.owners import is_custom
+from pawl.core.model.kube.storage import StorageItem
 from pawl.core.ports.kube import EvictionResult, ReplicaStatus
 from pawl.simulator.virtual import count_from
 

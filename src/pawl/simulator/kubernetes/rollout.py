@@ -28,6 +28,8 @@ class SimAddOn:
     instances: int = 0
     helm: HelmRelease | None = None
     """The Helm release with its available charts. The first image determines its version."""
+    kube_versions: dict[str, str] = field(default_factory=dict)
+    """The `kubeVersion` of each chart version that has one."""
     max_unavailable: int = 1
     """The number of dead nodes that stall a DaemonSet's rollout."""
 

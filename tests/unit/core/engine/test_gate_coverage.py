@@ -42,7 +42,11 @@ PORTS = {
     ),
     "balancer": (balancer.Balancer, "drain remove", "members connection_count enable add"),
     "hooks": (hooks.Hooks, "run", ""),
-    "add_ons": (add_ons.AddOns, "install roll_back set_images", "read charts"),
+    "add_ons": (
+        add_ons.AddOns,
+        "install roll_back set_images unlock",
+        "read charts chart_metadata",
+    ),
     "kubeadm": (hosts.Kubeadm, "upgrade renew", "list_images pull_image restore_cri_socket"),
     "driver": (
         groups.GroupDriver,

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import base64
 import binascii
+import gzip
 import re
 import zlib
 from collections import defaultdict
 from collections.abc import Iterable
-from typing import Literal
+from typing import Any, Literal, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -25,6 +26,7 @@ from pawl.core.model.errors import PawlError
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.kube.api_common import BriefMeta
 
+T = TypeVar("T")
 Storage = Literal["Secret", "ConfigMap"]
 STORAGES: tuple[Storage, ...] = ("Secret", "ConfigMap")
 PATHS = {"Secret": "secrets", "ConfigMap": "configmaps"}
@@ -184,6 +186,28 @@ def unpack(payload: str, *, encoded: bool) -> Release:
 
     A payload is base64-encoded, gzipped JSON. A Secret adds a second base64 layer (`encoded`).
     """
+    return _decode(payload, Release, encoded=encoded)
+
+
+async def fail_pending_upgrade(client: KubeClient, release: str) -> None:
+    """Mark a release's pending upgrade as failed, so that Helm accepts another. Raises PawlError.
+
+    Helm has no command for this, and `helm rollback` would downgrade the pods that were upgraded.
+    """
+    for revision in (await history(client, release))[:1]:
+        holder, encoded = (
+            await client.get(revision.path, dict[str, Any]),
+            revision.storage == "Secret",
+        )
+        if holder["metadata"]["labels"]["status"] == "pending-upgrade":
+            stored = _decode(holder["data"]["release"], dict[str, Any], encoded=encoded)
+            stored["info"]["status"] = holder["metadata"]["labels"]["status"] = "failed"
+            data = base64.b64encode(gzip.compress(msgspec.json.encode(stored)))
+            holder["data"]["release"] = (base64.b64encode(data) if encoded else data).decode()
+            await client.done("PUT", revision.path, holder)
+
+
+def _decode(payload: str, schema: type[T], *, encoded: bool) -> T:
     try:
         data = base64.b64decode(payload, validate=True)
         if encoded:
@@ -193,7 +217,7 @@ def unpack(payload: str, *, encoded: bool) -> Release:
             data = unzip.decompress(data, MAX_RELEASE_BYTES)
             if not unzip.eof:
                 raise ValueError(f"it is truncated, or larger than {MAX_RELEASE_BYTES:,} bytes")
-        return decode_json(data, Release)
+        return decode_json(data, schema)
     except (binascii.Error, zlib.error, msgspec.DecodeError) as error:
         raise ValueError(str(error)) from None
 

@@ -23,6 +23,8 @@ from pawl.core.release_data.add_on_matrix import shipped
 
 _ARGO_CD = "argocd.argoproj.io/"
 _FLUX = {"helm.toolkit.fluxcd.io/name", "kustomize.toolkit.fluxcd.io/name"}
+_BUNDLES = ("flux2",)
+"""The charts whose images have their own versions, which differ from the `appVersion`."""
 
 
 async def read_release(
@@ -85,7 +87,7 @@ def _combine(workload: str, release: HelmRelease, parts: Sequence[AddOn]) -> Add
 
 def _product_version(chart: str, part: AddOn) -> str:
     """Return the version of the workload's image of the chart's product, or "" if it has none."""
-    known = [addon for addon in shipped() if chart in addon.charts]
+    known = [addon for addon in shipped() if chart in addon.charts and chart not in _BUNDLES]
     images = (image for _, image in part.images if any(a.has_image(image) for a in known))
     return release_prefix(version_of(next(images, "")))
 

@@ -16,8 +16,9 @@ from pawl.core.formats.workloads.storage_systems import (
 from pawl.core.model.errors import PawlError
 from pawl.core.model.kube.api_common import ApiStruct
 from pawl.core.model.kube.api_objects import NodePart
-from pawl.core.model.kube.facts import HOSTNAME, StorageItem
+from pawl.core.model.kube.facts import HOSTNAME
 from pawl.core.model.kube.kinds import PATHS
+from pawl.core.model.kube.storage import StorageItem
 
 
 class _Version(ApiStruct, frozen=True, kw_only=True):

@@ -22,8 +22,9 @@ from pawl.core.adapters.kube.watch_cache import ObjectIdentity
 from pawl.core.formats.workloads.collector import KIND_SCHEMAS, WorkloadCollector
 from pawl.core.model.errors import PawlError
 from pawl.core.model.json_input import decode_json
-from pawl.core.model.kube.facts import Service, StorageItem, Workloads
+from pawl.core.model.kube.facts import Service, Workloads
 from pawl.core.model.kube.kinds import OPTIONAL, PATHS
+from pawl.core.model.kube.storage import StorageItem
 
 LARGE_KINDS = ("ReplicaSet", "Pod", "ConfigMap")
 """The Kubernetes resource kinds that are processed page by page, so that their full list is never

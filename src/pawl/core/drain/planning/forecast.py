@@ -46,6 +46,8 @@ if TYPE_CHECKING:
 ADVICE = ("PAWL-W116", "PAWL-W119")
 """The codes of the obstacles that do not affect the plan. Only `pawl check workloads` reports
 them."""
+NODE_PORT_CONTROLLER = "aws-load-balancer-controller"
+"""The image of a controller that also sends the traffic of Ingresses to NodePort Services."""
 
 
 class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
@@ -70,6 +72,7 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
     unhealthy: dict[str, tuple[str, ...]] = {}
     downtime: tuple[AnnouncedDowntime, ...] = ()
     undrained: tuple[AnnouncedDowntime, ...] = ()
+    has_load_balancers: bool = False
     rolling_restarts: tuple[str, ...] = ()
     node_groups: tuple[NodeGroup, ...] = ()
     obstacles: tuple[Obstacle, ...] = ()
@@ -80,6 +83,14 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_available(self) -> bool:
         return not self.unread
+
+
+def has_load_balancers(facts: Workloads) -> bool:
+    """Return whether Service load balancers send traffic to the cluster's nodes."""
+    types = {s.type for s in facts.services}
+    images = (image for c in facts.controllers for image in c.shape.images)
+    uses_node_ports = "NodePort" in types and any(NODE_PORT_CONTROLLER in i for i in images)
+    return "LoadBalancer" in types or uses_node_ports
 
 
 def nodes_to_drain(state: ClusterState, target: Target) -> tuple[str, ...]:
@@ -200,6 +211,7 @@ def _forecast(
     return DrainForecast(
         drain_seconds={node: round(w.move_seconds, 1) for w in move_plan.waves for node in w.old},
         unhealthy=unhealthy,
+        has_load_balancers=has_load_balancers(facts),
         downtime=_downtime(move_plan, (*move_plan.obstacles, *services)),
         undrained=_downtime(move_plan, _undrained_workloads(facts, state)),
         rolling_restarts=tuple(sorted(w.key for w in moving if w.method == "restart")),

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.model.findings import Severity, Subject
-from pawl.core.model.kube.facts import StorageItem
+from pawl.core.model.kube.storage import StorageItem
 from pawl.core.model.plural import abbreviate
 
 UNHEALTHY = "PAWL-W127"

@@ -1,8 +1,10 @@
 """The table of storage systems that keep replicas on the disks of nodes.
 
 Their PersistentVolumes have no node affinity, so only their own resources show where the data is
-stored and whether it is healthy. The fields are from each project's CustomResourceDefinitions. The
-Ceph conditions are from https://docs.ceph.com/en/latest/rados/operations/health-checks/.
+stored and whether it is healthy. The fields are from the API types of longhorn/longhorn-manager,
+rook/rook, openebs/mayastor-control-plane, openebs/api, piraeusdatastore/piraeus-operator and
+libopenstorage/operator. The Ceph conditions are from
+https://docs.ceph.com/en/latest/rados/operations/health-checks/.
 """
 
 from __future__ import annotations
@@ -10,7 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from pawl.core.model.kube.facts import HOSTNAME, StorageItem
+from pawl.core.model.kube.facts import HOSTNAME
+from pawl.core.model.kube.storage import StorageItem
 from pawl.core.model.text import single_line
 
 
@@ -28,6 +31,7 @@ class StorageResource(NamedTuple):
         synced: A field that is empty while the replica is being rebuilt.
         state: The field with the health, as a string or as the keys of a mapping.
         unhealthy: The states in which replicas are missing.
+        healthy: Instead of `unhealthy`, the only good state. A missing state is then unhealthy too.
         checked: A field that changes whenever a periodically updated state is refreshed.
     """
 
@@ -42,6 +46,7 @@ class StorageResource(NamedTuple):
     synced: str = ""
     state: str = ""
     unhealthy: str = ""
+    healthy: str = ""
     checked: str = ""
 
 
@@ -58,17 +63,15 @@ STORAGE_RESOURCES = (
                     unhealthy="PG_DEGRADED PG_AVAILABILITY OBJECT_UNFOUND OSD_DOWN MON_DOWN error "
                     "HEALTH_WARN HEALTH_ERR", checked="status ceph lastChecked"),
     StorageResource("Mayastor", "openebs.io", "diskpools", "pool", node="spec node",
-                    state="status pool_status|status status|status state",
-                    unhealthy="Degraded Faulted Offline Unknown"),
+                    state="status pool_status|status status|status state", healthy="Online"),
     StorageResource("cStor", "cstor.openebs.io", "cstorpoolinstances", "pool",
                     node="spec hostName"),
     StorageResource("cStor", "cstor.openebs.io", "cstorvolumes", "volume",
-                    state="status phase", unhealthy="Degraded Offline"),
+                    state="status phase", healthy="Healthy"),
     StorageResource("LINSTOR", "piraeus.io", "linstorsatellites", "satellite",
                     node="metadata name"),
     StorageResource("Portworx", "core.libopenstorage.org", "storagenodes", "node",
-                    node="metadata name", state="status phase",
-                    unhealthy="Initializing Degraded Offline NotInQuorum"),
+                    node="metadata name", state="status phase", healthy="Online"),
 )  # fmt: skip
 
 
@@ -85,6 +88,8 @@ def storage_items(row: StorageResource, item: dict[str, Any]) -> Iterator[Storag
         yield StorageItem(system=row.system, name=name, node=node, is_stale=is_stale)
     if checked := text(row.checked):
         yield StorageItem(system=row.system, name=name, checked=checked)
+    if row.healthy and text(row.state) != row.healthy:
+        yield StorageItem(system=row.system, name=name, state=text(row.state) or "no status")
     states = _field(item, row.state)
     for state in states if isinstance(states, dict) else [states]:
         if state in row.unhealthy.split():

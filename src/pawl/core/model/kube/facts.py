@@ -15,6 +15,7 @@ import msgspec
 
 from pawl.core.model.facts.cluster import Taint, Unread
 from pawl.core.model.integers import parse_int
+from pawl.core.model.kube.storage import StorageItem
 
 HOSTNAME = "kubernetes.io/hostname"
 CONTROL_PLANE = ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master")
@@ -328,29 +329,6 @@ class Volume(FrozenStruct, frozen=True, kw_only=True):
     uid: str = ""
     retained: bool = False
     """Whether the volume has been bound, and keeps its data after its claim is deleted."""
-
-
-class StorageItem(FrozenStruct, frozen=True, kw_only=True):
-    """One fact about a replicated storage system: a replica's `node`, an unhealthy `state`, or the
-    time at which the system last `checked` its health.
-
-    Attributes:
-        name: The object, such as "volume longhorn-system/orders".
-        is_stale: Whether the replica has failed or is being rebuilt.
-        error: Why the resource `name` could not be read.
-    """
-
-    system: str
-    name: str
-    node: str = ""
-    is_stale: bool = False
-    state: str = ""
-    error: str = ""
-    checked: str = ""
-
-    @property
-    def subject(self) -> str:
-        return f"{self.system} {self.name}" + (f" ({self.state})" if self.state else "")
 
 
 class StorageClass(FrozenStruct, frozen=True, kw_only=True):

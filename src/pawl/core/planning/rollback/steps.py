@@ -210,6 +210,7 @@ def _plan(
         state=state,
         target=replace(target, kubernetes=str(release)) if release else target,
         drain_seconds=moves.drain_seconds if moves else {},
+        has_load_balancers=bool(moves and moves.has_load_balancers),
         node_groups=moves.node_groups if moves else (),
         config=config,
         releases={},

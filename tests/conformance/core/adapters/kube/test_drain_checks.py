@@ -148,4 +148,5 @@ async def test_storage_resources_are_found_in_any_served_version(client: KubeCli
         ("Rook Ceph cluster s/x (PG_DEGRADED)", ""),
         ("Rook Ceph daemon s/db", "n1"),
         ("Mayastor pool s/x", "n1"),
+        ("Mayastor pool s/x (no status)", ""),
     }
