@@ -100,7 +100,7 @@ async def test_missing_snapshot_is_reported_and_not_offered_for_rollback() -> No
     assert (await run_plan(cluster, plan)).outcome == "done"
     cluster.world.etcd.snapshots.clear()
     found = await find_rollback_options(cluster.session(), RUN)
-    assert [w.path.name for w in found.paths] == ["old-binary"]  # controllers
+    assert [w.path.name for w in found.paths] == ["previous-minor"]
     assert "backup-before-control-plane-finalize" in found.missing_snapshots[0]
 
 

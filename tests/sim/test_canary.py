@@ -111,7 +111,7 @@ async def test_unhealthy_canary_stops_the_run_before_the_second_api_server() -> 
     class FailDuringSoak(EffectRecorder):
         async def after(self, effect: Effect) -> None:
             if effect.name == "enable-balancer":
-                cluster.world.later(15.0, lambda: cluster.world.stop(canary, "kube-apiserver"))
+                cluster.world.later(7.0, lambda: cluster.world.stop(canary, "kube-apiserver"))
 
     canary = cluster.world.host("cp-1")
     result = await run_plan(cluster, build_plan(cluster, TARGET), hook=FailDuringSoak())

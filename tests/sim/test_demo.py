@@ -94,10 +94,12 @@ def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Pa
     assert "Announced downtime: shop/StatefulSet/redis" in run
     assert versions(tmp_path) == ({NEW}, {NEW})
     assert "could not be measured" in pawl(tmp_path, "report", code=3)
-    preview = pawl(tmp_path, "rollback")
+    assert f"API servers   3 on {OLD}\n" in pawl(tmp_path, "rollback")
+    workers = ("rollback", "--to-step", f"control-plane/{NEW}/finalized/soak")
+    preview = pawl(tmp_path, *workers)
     assert f"API servers   3 on {NEW}\n" in preview
     assert f"kubelets      3 on {NEW}, 3 on {OLD}\n" in preview
-    pawl(tmp_path, "rollback", "--yes")
+    pawl(tmp_path, *workers, "--yes")
     assert versions(tmp_path) == ({NEW}, {OLD, NEW})
     title = f"partial rollback to Kubernetes {OLD} (the API servers stay at {NEW})"
     assert title in pawl(tmp_path, "report", code=3)
