@@ -13,6 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
+from pawl.core.decision.dead_workers import deleted_workers
 from pawl.core.engine.effects import Effect, NoHook
 from pawl.core.model.errors import Refused, StepFailed
 from pawl.core.model.events import Resumed
@@ -381,3 +382,13 @@ async def test_claim_that_is_deleted_during_a_drain_prevents_the_eviction() -> N
     ended = await run_plan(cluster, plan, session=session, hook=hook)
     assert (ended.outcome, changes(cluster, "evict")) == ("paused", [])
     assert "claim db, which is being deleted" in ended.why
+
+
+@virtual
+async def test_empty_node_list_does_not_make_the_run_skip_a_running_worker() -> None:
+    cluster = SimCluster(**SMALL)
+    plan, state = build_plan(cluster), cluster.state()
+    assert deleted_workers(plan, replace(state, nodes=()), cluster.config) == set()
+    assert deleted_workers(plan, replace(state, nodes=state.nodes[1:]), cluster.config) == {
+        "worker-1"
+    }

@@ -217,6 +217,7 @@ class Case:
         self._effect, (self._kind, self._subject), self._point = effect, fault, point
         self._node = node_of(plan, effect)
         self._task: object = None
+        self._control_loop = asyncio.current_task()
         self._earlier_changes = len(cluster.world.changes)
         self._stop, self._problems = StopRequest(), list[str]()
         self._calls, self._slow_calls = Counter[str](), dict[str, int]()
@@ -263,7 +264,9 @@ class Case:
         elif method in self.READS and asyncio.current_task() is self._task:
             method = "gate"
         elif (
-            self._task is None and self._world.now - began >= MIN_SLOW_SECONDS and self._has_begun()
+            self._task is None
+            and self._world.now - began >= MIN_SLOW_SECONDS
+            and self._is_in_step()
         ):
             self._slow_calls[method] = self._calls[method] + 1
         else:
@@ -273,8 +276,9 @@ class Case:
             await self._inject()  # The answer is outdated when it arrives.
         return distort(answer, self._kind, self._subject) if is_distorted else answer
 
-    def _has_begun(self) -> bool:
-        return any(
+    def _is_in_step(self) -> bool:
+        """Return whether a call can delay the step. The control loop's calls cannot."""
+        return asyncio.current_task() is not self._control_loop and any(
             getattr(e, "step", "") == self._effect.step for e in self._cluster.journal.entries[::-1]
         )
 

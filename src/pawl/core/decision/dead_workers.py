@@ -50,6 +50,10 @@ def deleted_workers(plan: Plan, state: ClusterState, config: Config) -> set[str]
     deleted = plan.source.cordoned.keys() - state.node_index.counts("name").keys()
     if not deleted or any(u.source == "nodes" for u in state.unread):
         return set()
+    if len(deleted) == len(plan.source.cordoned):
+        # A list without any known node is no evidence against a kubelet that is still running.
+        placement = plan.source.placement.items()
+        deleted -= {n for n, (host, _, _) in placement if state.installed(host, "kubelet").up}
     deleted -= {
         s.action.node or s.action.location
         for s in plan.steps
