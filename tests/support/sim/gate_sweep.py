@@ -114,6 +114,8 @@ PORTS = (
 )
 MIN_SLOW_SECONDS = 0.12
 """The simulated duration from which a call counts as slow. A poll takes 0.1 s."""
+SLOW_CALLS = ("read", "stage", "checksums", "switch", "start", "move_leader", "drain")
+"""The calls that are fast only in the simulator."""
 Point = tuple[str, int]
 """The nth call of a method in a run, or ("gate", n) for the gate's nth read."""
 BEFORE_GATE = ("gate", 0)
@@ -257,17 +259,14 @@ class Case:
             self._problems.append(f"{method} changed the group of another cluster")
         began = self._world.now
         answer = await call()
+        is_slow = method in SLOW_CALLS or self._world.now - began >= MIN_SLOW_SECONDS
         if method in DELAYS and any(
             map(self._is_action, self._world.changes[self._earlier_changes :])
         ):
             method = ""  # The driver reads the result of the action.
         elif method in self.READS and asyncio.current_task() is self._task:
             method = "gate"
-        elif (
-            self._task is None
-            and self._world.now - began >= MIN_SLOW_SECONDS
-            and self._is_in_step()
-        ):
+        elif self._task is None and is_slow and self._is_in_step():
             self._slow_calls[method] = self._calls[method] + 1
         else:
             method = ""
