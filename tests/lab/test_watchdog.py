@@ -19,16 +19,18 @@ LEFTOVERS = (
     "-o -name record; systemctl list-units --no-legend 'pawl-watchdog-*'"
 )
 KUBELETS = "kubelet --version; /proc/$(systemctl show --value -p MainPID kubelet)/exe --version"
-STOP_UNIT = """set -e
-mkdir -p /var/lib/member/snap
+DATA = "/var/lib/containerd/member"
+"""A directory outside the root overlay, whose directories get new inode numbers at each boot."""
+STOP_UNIT = f"""set -e
+mkdir -p {DATA}/snap
 printf '%s\\n' '[Service]' 'ExecStart=/bin/sleep infinity' \\
-    StandardOutput=file:/var/lib/member/snap/db '[Install]' WantedBy=multi-user.target \\
+    StandardOutput=file:{DATA}/snap/db '[Install]' WantedBy=multi-user.target \\
     >/etc/systemd/system/member.service
 systemctl enable --now member.service
-until [ -e /var/lib/member/snap/db ]; do sleep 1; done
+until [ -e {DATA}/snap/db ]; do sleep 1; done
 sh /var/lib/pawl/guard-* /var/lib/pawl/unit 1 60 '' stop etcd member.service '' 1 '' '' </dev/null
-mv /var/lib/member /var/lib/unmounted
-mkdir -p /var/lib/member/snap
+mv {DATA} {DATA}.old
+mkdir -p {DATA}/snap
 sync"""
 """Stops an enabled unit that stands in for etcd, and replaces its data directory."""
 CORDON_NODE = f"""set -e
@@ -75,9 +77,10 @@ def test_host_recovers_without_pawl(lab_maker: LabMaker, tmp_path: Path) -> None
     lab.power_off(HOST)
     lab.power_on(HOST)
     assert cluster.ran(HOST, "systemctl start member").returncode != 0
-    cluster.ssh(HOST, "rm -r /var/lib/member /var/lib/pawl/unit.stopped")
-    cluster.ssh(HOST, "mv /var/lib/unmounted /var/lib/member && systemctl start member")
-    cluster.ssh(HOST, "systemctl restart member")
+    cluster.ssh(HOST, f"rm -r {DATA} /var/lib/pawl/unit.stopped")
+    cluster.ssh(HOST, f"mv {DATA}.old {DATA}")
+    started = cluster.ran(HOST, "systemctl start member && systemctl restart member")
+    assert started.returncode == 0, cluster.ssh(HOST, "journalctl -b -u 'pawl-watchdog-*'")
     wait_for_recovery("a reboot")
     assert cluster.ssh(HOST, KUBELETS).split()[1::2] == [f"v{OLD}"] * 2
 
