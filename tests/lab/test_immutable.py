@@ -1,4 +1,4 @@
-"""Upgrade a cluster of immutable machines with OpenTofu and the real AWS provider, without SSH."""
+"""Upgrade a cluster of immutable machines through Auto Scaling groups and OpenTofu, without SSH."""
 
 from __future__ import annotations
 
@@ -27,10 +27,12 @@ def run_until_killed(run: PawlRun, effect: str) -> None:
     assert run.kill_at(is_done), run.diagnostics()
 
 
+@pytest.mark.parametrize("provider", ["substitute", "real"])
 def test_killed_upgrade_replaces_every_machine_without_user_impact(
-    lab_maker: LabMaker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    lab_maker: LabMaker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, provider: str
 ) -> None:
-    sizes = {"control_planes": 2, "etcd_members": 3, "workers": 2, "real_provider": True}
+    is_real = provider == "real"
+    sizes = {"control_planes": 2, "etcd_members": 3, "workers": 2, "real_provider": is_real}
     lab = lab_maker("aws", layout="immutable", kubernetes=OLD, etcd=OLD_ETCD, **sizes)
     aws, cluster = ImmutableCluster(lab), Cluster(lab, tmp_path)
     for name, value in aws.account.environment.items():
@@ -60,16 +62,18 @@ def test_killed_upgrade_replaces_every_machine_without_user_impact(
     assert launched == 2 * len(instances), "each machine was replaced exactly once"
     assert aws.group_settings() == settings
     aws.account.tofu("plan", "-detailed-exitcode")  # fails unless the plan is empty
-    assert hooks == ["join", "leave"] * 4, "no old instance left before its successor was InService"
     calls = logged_calls(aws)
     assert sum(call["Action"] == "StopInstances" for call in calls) == 3
-    assert denied_calls(aws, calls) == []
+    if is_real:  # The substitute has neither lifecycle hooks nor the group tags that IAM checks.
+        assert hooks == ["join", "leave"] * 4, "each successor was InService first"
+        assert denied_calls(aws, calls) == []
     assert cluster.member_ids() == member_ids
     after = pawl.complete_status()
     assert {(m["version"], m["cluster_version"]) for m in after["members"]} == {(NEW_ETCD, "3.5.0")}
     assert {c["version"] for c in after["api_servers"] + after["controllers"]} == {NEW}
 
     failed, sent = len(services.failures["in-cluster"]), services.requests["in-cluster"]
-    note = "real AWS provider, emulated AWS, no SSH, killed twice; "
+    note = f"{provider} AWS provider, emulated AWS, no SSH, killed twice; "
     note += f"{failed} of {sent} in-cluster requests failed"
-    record("immutable", "immutable", before, after, pawl.measured(), note)
+    name = "immutable-aws" if is_real else "immutable"
+    record(name, "immutable", before, after, pawl.measured(), note)
