@@ -155,7 +155,7 @@ SHARDS = {
         newest=False,
     ),
     "gitops": Tier(
-        "A merge that replaces every machine, and its `git revert`, with killed CI jobs",
+        "A merge that replaces every machine, with a killed CI job",
         exclusive_labs=_labs("gitops_cluster"),
         artifacts="cluster",
         newest=False,

@@ -46,7 +46,8 @@ async def test_workers_return_before_the_control_plane_canary(surge: bool) -> No
     assert rollback.origin.from_minor == "1.31"
     assert changes(cluster, "publish")[2:] == [f"default {OLD}", f"control-plane {OLD}"]
     kinds = [s.action.kind for s in rollback.steps if s.phase == "control-plane"]
-    assert kinds[:4] == ["backup-etcd", "publish-template", "replace-machine", "soak"]
+    assert "readiness" in kinds[0]
+    assert kinds[1:5] == ["backup-etcd", "publish-template", "replace-machine", "soak"]
     assert_rolled_back(cluster)
 
 
