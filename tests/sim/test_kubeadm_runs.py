@@ -74,7 +74,7 @@ async def test_old_workers_stay_schedulable_until_their_pool_has_a_replacement()
 
 
 @virtual
-@pytest.mark.parametrize(("after", "outcome"), [(7.0, "done"), (300.0, "failed")])
+@pytest.mark.parametrize(("after", "outcome"), [(7.0, "done"), (200.0, "failed")])
 async def test_controller_restart_is_tolerated_only_soon_after_its_api_server_restarts(
     after: float, outcome: str
 ) -> None:
