@@ -17,11 +17,13 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.access import ApiConfig
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.groups import GroupConfig, TerraformGroupConfig
+from pawl.infra.group_commands import GroupCommands
 from pawl.infra.terraform.discovery import GroupFinder, Member
 from pawl.infra.terraform.plan import TerraformPlan, parse_plan
 from pawl.infra.terraform.replacement import unverified_arguments
 from pawl.infra.terraform.variables import split_version, with_value
-from pawl.infra.terraform_cli.root_module import RootModule, write_files
+from pawl.infra.terraform_cli.driver import TerraformDriver
+from pawl.infra.terraform_cli.root_module import RootModule
 from pawl.infra.terraform_cli.templates import TerraformTemplates
 
 NODE = Member("control-plane", frozenset({"10.0.0.1"}), "i-1", "1.30.3")
@@ -85,12 +87,17 @@ def test_version_goes_to_the_file_that_takes_precedence(tmp_path: Path) -> None:
     )
     group = GroupConfig(name="web", role="worker", terraform=settings)
     module = RootModule(settings.root, config(group), tmp_path / "state")
-    write_files(module.edits(group, "1.31.4"))
-    assert json.loads(automatic.read_text()) == {"v": "1.31.4"}
+    driver = TerraformDriver(group, module, tmp_path, GroupCommands(group, tmp_path, tmp_path, {}))
+
+    async def edit_during_gate() -> None:
+        await anyio.Path(automatic).write_text('{"v": "1", "size": 5}')
+
+    anyio.run(driver.publish, "1.31.4", edit_during_gate)
+    assert json.loads(automatic.read_text()) == {"v": "1.31.4", "size": 5}
     assert automatic.stat().st_mode & 0o777 == 0o640
     given.write_text("v = <<E\n1\nE\n")
     with pytest.raises(StepFailed, match="prod: v is not set to a quoted string"):
-        module.edits(group, "1.31.4")
+        module.store_version(group, "1.31.4")
 
 
 def test_operator_chooses_between_version_variables() -> None:

@@ -26,7 +26,7 @@ from pawl.infra.terraform.plan import DeclaredMachine, Resource, TerraformPlan
 from pawl.infra.terraform.resource_types import MACHINES
 from pawl.infra.terraform.state import parse_state
 from pawl.infra.terraform_cli.observations import Observation, Observations
-from pawl.infra.terraform_cli.root_module import RootModule, Values, variable_flags, write_files
+from pawl.infra.terraform_cli.root_module import RootModule, Values, variable_flags
 
 
 class TerraformDriver:
@@ -101,9 +101,8 @@ class TerraformDriver:
             await self._commands.publish(version, gate)
             self._forget()
         else:
-            edits = self._module.edits(self._group, version)
             await gate()
-            write_files(edits)
+            self._module.store_version(self._group, version)
             self._module.selected[self._group.name] = version
 
     async def hold(self) -> None:

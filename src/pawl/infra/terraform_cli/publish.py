@@ -13,7 +13,7 @@ from pawl.core.model.errors import StepFailed
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.ports.groups import Gate
 from pawl.infra.terraform import policy, preview
-from pawl.infra.terraform_cli.root_module import RootModule, variable_flags, write_files
+from pawl.infra.terraform_cli.root_module import RootModule, variable_flags
 
 
 async def publish_asg(
@@ -40,9 +40,8 @@ async def publish_asg(
                 f"so nothing was applied: {error}. See docs/reference/terraform.md, then run "
                 "`pawl run`."
             )
-        edits = module.edits(group, version)
         await gate()
-        write_files(edits)
+        module.store_version(group, version)
         if plan.changes:
             await terraform.apply(waits_for_lock=False)
     finally:

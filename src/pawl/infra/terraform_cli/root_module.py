@@ -92,8 +92,8 @@ class RootModule:
         """Return the groups with the same version variable as this one, including itself."""
         return [g for g in self.groups if g.version_variable == group.version_variable]
 
-    def edits(self, group: GroupConfig, version: str) -> dict[Path, str]:
-        """Return the new text of the variables file that stores a group's version, if it changes.
+    def store_version(self, group: GroupConfig, version: str) -> None:
+        """Set a group's version in its variables file, and keep the mode and symbolic links.
 
         A shared variable follows the control plane. Otherwise, a plain apply after a rollback of
         the workers would downgrade the control plane's template.
@@ -103,9 +103,12 @@ class RootModule:
         """
         roles = {g.role for g in self.sharing_variable(group)}
         if self.is_merged or (group.role == "worker" and "control-plane" in roles):
-            return {}
+            return
         new = self._read_variables(group.variables_for(version))
-        return dict(new.items() - self._read_variables({}).items())
+        for file, text in new.items() - self._read_variables({}).items():
+            with _editing(file):
+                mode = stat.S_IMODE(file.stat().st_mode) if file.exists() else 0o644
+                write_atomic(file.resolve(), text.encode("utf-8"), mode)
 
     def _read_variables(self, values: Values) -> dict[Path, str]:
         """Return the text of each variables file, with `values` set in the file that takes
@@ -148,14 +151,6 @@ class RootModule:
 
 def variable_flags(values: Values) -> list[str]:
     return [f"-var={name}={value}" for name, value in values.items()]
-
-
-def write_files(edits: Mapping[Path, str]) -> None:
-    """Write the result of `RootModule.edits`, and keep each file's mode and symbolic links."""
-    for file, text in edits.items():
-        with _editing(file):
-            mode = stat.S_IMODE(file.stat().st_mode) if file.exists() else 0o644
-            write_atomic(file.resolve(), text.encode("utf-8"), mode)
 
 
 @contextmanager
