@@ -166,6 +166,8 @@ def test_member_is_started_only_on_its_own_disk(host: Host, layout: str) -> None
     if "unit" in layout:  # systemd runs this check after a reboot.
         (required,) = host.at.glob("etc/systemd/system/etcd.service.requires/*")
         assert host.guard(required.read_text().split()[-1], epoch=0) == 74
+        settings = set(required.read_text().splitlines())
+        assert {f"ConditionPathExists={GUARD}", "StartLimitInterval=0"} <= settings
     data.rename(host.at / "stale")
     unmounted.rename(data)
     assert (host.guard("expire", host.renewal(), 999), is_started()) == (0, True)

@@ -268,19 +268,20 @@ record_data() {
 require_same_data() { # RECORD
 	[ ! -e "$1" ] || while read -r identity data; do
 		[ "$(stat -L -c %i.%W -- "$data")" = "$identity" ] ||
-			fail 74 "$data is missing or on another disk, and starting an etcd member without its Raft log is unsafe (recorded in $1)"
+			fail 74 "$data is missing or on another disk, and starting an etcd member without its Raft log is unsafe. Mount its disk or, if you have replaced the member, delete $1"
 	done <"$1"
 }
 
 # add_disk_check UNIT: make etcd's unit require the verb `check-disk` after a reboot, because systemd starts an enabled unit
-# by itself. The check has the unit's ordering, so it runs after the same mounts.
+# by itself. The check has the unit's ordering, so it runs after the same mounts. Neither a deleted copy of this script
+# nor systemd's start limit may prevent etcd from starting.
 add_disk_check() {
 	locate_watchdog && [ -s "$stopped/etcd/data" ] || return 0
 	requires=$unit_directory/${1%.service}.service.requires
 	printf '%s\n' "# $boot" '[Unit]' 'Description=Check that etcd has the data disk with which pawl stopped it' \
-		"ConditionPathExists=$disk" "Before=${1%.service}.service" \
+		"ConditionPathExists=$disk" "ConditionPathExists=$0" "Before=${1%.service}.service" \
 		"$(systemctl show -p After -- "$1" | sed 's/pawl-watchdog[^ ]*//g; s/"//g; s/\\\\/\\/g')" \
-		'[Service]' Type=oneshot "ExecStart=$own_command check-disk" >"$disk_unit" &&
+		'[Service]' Type=oneshot StartLimitInterval=0 "ExecStart=$own_command check-disk" >"$disk_unit" &&
 		cp -- "$stopped/etcd/data" "$disk" && mkdir -p -- "$requires" && flush "$disk" "$disk_unit" &&
 		ln -sf -- "$disk_unit" "$requires" && flush "$requires" && return
 	remove_disk_check || true
