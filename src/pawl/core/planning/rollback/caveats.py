@@ -16,8 +16,8 @@ def downgrade_warning(release: Version) -> Finding:
         "C029",
         "control plane",
         f"returns to {release.minor_line} with its current data. Kubernetes does not support "
-        "downgrades in general, and version emulation is an alpha feature. pawl simulates this "
-        "rollback for every version, and docs/reference/support.md lists its real cluster tests.",
+        "downgrades in general, and version emulation is an alpha feature. This rollback has "
+        "been tested in pawl's simulator, but not yet on a real cluster.",
         "Review the readiness findings. If the old version fails, upgrade again.",
         warn=True,
     )
