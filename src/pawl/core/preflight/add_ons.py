@@ -71,7 +71,7 @@ def schedules(
             name=name_of(add_on.workload), description="", images=()
         )
         if add_on.release:
-            installs = _helm_installs(add_on, found and found.helm, known, minors)
+            installs = _helm_installs(add_on, found.helm if found else None, known, minors)
         elif add_on.version:
             minor = minors[0 if add_on.when == "before" else -1]
             installs = [Install(add_on.target_version, add_on.when, minor)]
