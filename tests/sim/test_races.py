@@ -23,6 +23,7 @@ from pawl.core.model.events import (
     StepStarted,
 )
 from pawl.core.model.plan import Plan
+from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
 from pawl.core.ports.kube import EvictionResult, Pod
 from pawl.simulator import ports
@@ -227,6 +228,7 @@ async def test_failed_eviction_does_not_cancel_concurrent_evictions() -> None:
         effect=effect,
         plan=plan,
         state=cluster.state(),
+        view=RunState,
         now=anyio.current_time,
         fence=SimpleNamespace(check=holds),
     )

@@ -384,6 +384,20 @@ async def test_rollback_that_failed_in_the_rehearsal_is_not_offered() -> None:
     ]
 
 
+@pytest.mark.parametrize("kubeadm", [False, True])
+@virtual
+async def test_failed_rehearsal_also_applies_after_finalization(kubeadm: bool) -> None:
+    cluster = SimCluster(kubeadm=kubeadm, policy=clusters.FAST_POLICY)
+    upgrade = build_plan(cluster, Target(kubernetes="1.37.0"))
+    assert (await run_plan(cluster, upgrade)).outcome == "done"
+    store(cluster.journal, upgrade, FAILED_ROLLBACK)
+    options = await find_rollback_options(cluster.session(), RUN)
+    assert {option.path.name for option in options.paths} == {"old-binary", "snapshot"}
+    await follow_rollback_path(cluster, options, options.paths[-2])
+    servers = {v for name, _, v in running_components(cluster.state()) if name == "kube-apiserver"}
+    assert servers == {"1.37.0 as 1.37"}
+
+
 @virtual
 async def test_earlier_snapshot_remains_available_after_a_failed_rollback_rehearsal() -> None:
     cluster = clusters.fast_cluster()

@@ -84,9 +84,13 @@ def without_failed_rollbacks(plan: Plan, failed: Collection[str]) -> Plan:
     if not failed:
         return plan
     steps, planned, shown = [], NOTHING, NOTHING
+    backups: list[str] = []
     for step in plan.steps:
+        if isinstance(step.action, BackupEtcd):
+            backups.append(step.id)
         if step.rollback.name != SNAPSHOT and (rollback := rehearsed_rollback(step, failed)):
-            planned, shown = step.rollback, rollback.path
+            restores = _snapshots(rollback.path.description, backups) if rollback.closed else []
+            planned, shown = step.rollback, restores[0].path if restores else rollback.path
         # A step that changes nothing, such as a soak, has the path of the step before it.
         steps.append(replace(step, rollback=shown) if step.rollback == planned else step)
     return replace(plan, steps=tuple(steps))

@@ -139,11 +139,17 @@ def rehearsed_rollback(step: Step, failed: Collection[str]) -> StepRollback | No
     """
     action = step.action
     version = next((v for v in failed if step.id.startswith(f"control-plane/{v}/")), "")
+    why = f"The rollback of the API servers from {version} failed in the plan's rehearsal."
+    if version and isinstance(action, FinalizeApiServer):
+        return _unavailable(why)
     if version and isinstance(action, UpgradeApiServer | GroupAction):
         return _unavailable(
-            f"The rollback of the API servers from {version} failed in the plan's rehearsal. To "
-            f"attempt it regardless, plan a downgrade with `pawl plan --to {action.source}`."
+            f"{why} To attempt it regardless, plan a downgrade with `pawl plan --to "
+            f"{action.source}`."
         )
+    if version and isinstance(action, UpgradeControlPlaneNode):
+        how = f"Nodes and controllers return to {action.source}; API servers keep their version."
+        return _available("old-binary", how)._replace(stays=why)
     if version and isinstance(action, UpgradeController):
         how = f"Controllers are rolled back to {action.source}; API servers keep their version."
         return _available("old-binary", how)
