@@ -366,8 +366,10 @@ async def test_run_takes_no_lease_in_a_cluster_with_another_uid() -> None:
 
 @virtual
 async def test_claim_that_is_deleted_during_a_drain_prevents_the_eviction() -> None:
-    async def delete_claims(_: str, call: Any) -> Any:
+    async def delete_claims(method: str, call: Any) -> Any:
         facts = await call()
+        if method == "read_storage":
+            return facts
         return replace(
             facts, claims=tuple(replace(c, terminating=bool(is_deleted)) for c in facts.claims)
         )
@@ -380,7 +382,7 @@ async def test_claim_that_is_deleted_during_a_drain_prevents_the_eviction() -> N
     session.workloads, is_deleted = Intercepted(session.workloads, delete_claims), []
     hook = At("before", "evict", lambda: is_deleted.append(True))
     ended = await run_plan(cluster, plan, session=session, hook=hook)
-    assert (ended.outcome, changes(cluster, "evict")) == ("paused", [])
+    assert (ended.outcome, changes(cluster, "evict")) == ("paused", []), ended.why
     assert "claim db, which is being deleted" in ended.why
 
 
