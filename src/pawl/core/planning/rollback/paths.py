@@ -89,7 +89,8 @@ def without_failed_rollbacks(plan: Plan, failed: Collection[str]) -> Plan:
         if isinstance(step.action, BackupEtcd):
             backups.append(step.id)
         if step.rollback.name != SNAPSHOT and (rollback := rehearsed_rollback(step, failed)):
-            restores = _snapshots(rollback.path.description, backups) if rollback.closed else []
+            needs_restore = rollback.closed and step.rollback.name == PREVIOUS_MINOR
+            restores = _snapshots(rollback.path.description, backups) if needs_restore else []
             planned, shown = step.rollback, restores[0].path if restores else rollback.path
         # A step that changes nothing, such as a soak, has the path of the step before it.
         steps.append(replace(step, rollback=shown) if step.rollback == planned else step)
