@@ -6,6 +6,7 @@ import fcntl
 import os
 from collections.abc import Sequence
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import Any, Literal, cast
 
 import anyio
@@ -38,9 +39,12 @@ class LocalConnections:
     async def run(
         self, name: str, argv: Sequence[str], *, timeout: float, stdin: str = ""
     ) -> RemoteResult:
-        with anyio.fail_after(timeout):
+        # Unlike a pipe, a file tolerates a command that exits without reading its input.
+        with anyio.fail_after(timeout), TemporaryFile() as file:
+            file.write(stdin.encode() or b"\n")
+            file.seek(0)
             done = await anyio.run_process(
-                list(argv), input=stdin.encode() or b"\n", env=self._environment, check=False
+                list(argv), stdin=file, env=self._environment, check=False
             )
         return RemoteResult(
             code=done.returncode, out=done.stdout.decode(), err=done.stderr.decode()
