@@ -19,6 +19,7 @@ from pawl.core.model.actions import (
     PublishTemplate,
     ReplaceMachine,
     UpdateKubeadmConfig,
+    UpgradeController,
 )
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, RollbackPath, Step
@@ -145,7 +146,8 @@ def available_rollbacks(
                 return (*paths, *_restored(plan, view, *blocker))
             newest = newest or rollback.path
             blocker = (step.id, rollback.stays) if rollback.stays else blocker
-            if rollback.is_finalized and not blocker[0]:
+            stores_data = not isinstance(step.action, UpgradeController)
+            if rollback.is_finalized and stores_data and not blocker[0]:
                 blocker = (step.id, "Use this only as a last resort.")
             if rollback.best_effort:
                 newest, blocker = (

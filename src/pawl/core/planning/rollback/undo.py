@@ -186,7 +186,8 @@ def _etcd(action: EtcdMemberAction | GroupAction, state: ClusterState) -> StepRo
             "old-binary",
             f"etcd members are rolled back to {source} one at a time, keeping their data.",
         )
-    if blocker := etcd.downgrade_blocker(cluster, source):
+    newest = max([cluster, *(m for x in state.members if (m := minor_of(x.version or "")))])
+    if blocker := etcd.downgrade_blocker(newest, source):
         return _unavailable(blocker)
     return _available("downgrade", f"etcd is rolled back to {source} with an online downgrade.")
 
@@ -267,7 +268,7 @@ def _controller(action: UpgradeController, state: ClusterState) -> StepRollback:
     span = skew.api_range(state)
     if span is not None and span[1] > source.minor_line:
         finalized = minor_rollback(source.minor_line, state)
-        if finalized and not finalized.closed:
+        if finalized and (not finalized.closed or span[1] - source.minor_line > 1):
             return finalized
         how = f"Controllers are rolled back to {source}; API servers keep their version."
         return _available("old-binary", how)
