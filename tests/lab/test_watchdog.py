@@ -32,7 +32,7 @@ sh /var/lib/pawl/guard-* /var/lib/pawl/unit 1 60 '' stop etcd member.service '' 
 mv {DATA} {DATA}.old
 mkdir -p {DATA}/snap
 sync"""
-"""Stops an enabled unit that stands in for etcd, and replaces its data directory."""
+"""Stops an enabled unit that simulates etcd, and replaces its data directory."""
 CORDON_NODE = f"""set -e
 {" ".join(KUBECTL)} cordon {HOST}
 {" ".join(KUBECTL)} annotate node {HOST} pawl.dev/cordoned-by=pawl/test

@@ -63,7 +63,7 @@ class Inputs(msgspec.Struct, frozen=True, kw_only=True):
         current: The control plane that the cluster runs now.
         hops: The upgrades in order. Without any, only the rollback is rehearsed.
         rollback: The control planes that a rollback from `current` runs, in order.
-        defaulted_fields: The names of the fields that `current` sets by itself. Their loss in
+        defaulted_fields: The names of the fields that `current` sets by default. Their loss in
             such a rollback is not reported.
         machine_ids: The `status.nodeInfo.machineID` of the cluster's nodes. A snapshot that has
             none of them belongs to another cluster. If this is empty, any snapshot is accepted.

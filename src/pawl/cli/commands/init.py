@@ -255,7 +255,7 @@ def _terraform_settings(directory: Path, var_files: Sequence[Path], base: Path) 
 
 
 def _choose(question: str, options: Sequence[str]) -> str:
-    """Ask the operator for one of the options. Return "" without a terminal or an answer."""
+    """Prompt the operator for one of the options. Return "" without a terminal or an answer."""
     while sys.stdin.isatty():
         print(f"{question} ({', '.join(options)}) ", end="", file=sys.stderr, flush=True)
         if (answer := sys.stdin.readline().strip()) in ("", *options):

@@ -25,7 +25,7 @@ IN_PLACE = "To upgrade the hosts in place, run `pawl init` with SSH access and w
 _KUBERNETES = re.compile(r"(^|_)(kubernetes|k8s|kube|cluster)_?(version|release|tag)", re.I)
 
 Choose = Callable[[str, Sequence[str]], str]
-"""Asks the operator a question, and returns one of the options, or "" without an answer."""
+"""Prompts the operator, and returns one of the options, or "" without an answer."""
 
 
 class Member(msgspec.Struct, frozen=True):

@@ -273,7 +273,7 @@ require_same_data() { # RECORD
 }
 
 # add_disk_check UNIT: make etcd's unit require the verb `check-disk` after a reboot, because systemd starts an enabled unit
-# by itself. The check has the unit's ordering, so it runs after the same mounts. Neither a deleted copy of this script
+# automatically. The check has the unit's ordering, so it runs after the same mounts. Neither a deleted copy of this script
 # nor systemd's start limit may prevent etcd from starting.
 add_disk_check() {
 	locate_watchdog && [ -s "$stopped/etcd/data" ] || return 0

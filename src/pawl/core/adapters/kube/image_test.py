@@ -1,4 +1,4 @@
-"""Tests whether a node can get the images of a pod, without running any of their programs.
+"""Tests whether a node can get the images of a pod, without running any of their binaries.
 
 The test pod has the same images, pull policies, pull secrets and service account, so the kubelet
 pulls as it would for the real pod. Its command does not exist, so its containers then fail to

@@ -222,7 +222,7 @@ def _task_obstacle(controller: Controller, constraints: MoveConstraints) -> Obst
         workload=controller.key,
         message="has a pod that runs to completion. The drain waits for it, and pauses the run "
         f"after {constraints.eviction_timeout:.0f} s (policy.timeouts.eviction).",
-        remedy=f"If the pod does not exit by itself, delete it{annotate}.",
+        remedy=f"If the pod does not exit, delete it{annotate}.",
         severity=Severity.WARNING,
     )
 

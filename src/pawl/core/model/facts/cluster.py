@@ -156,7 +156,7 @@ class Node(Fact, frozen=True, kw_only=True):
     cordoned_by: str = ""
     scale_down_disabled_by_pawl: bool = False
     load_balancer_exclusion: str = ""
-    """Who has excluded the node from Service load balancers: "pawl", "other", or "" for nobody."""
+    """The origin of the exclusion from Service load balancers: "pawl", "other", or "" if none."""
     pods: int = 0
     volumes_attached: int = 0
     unmanaged_kind: UnmanagedNodeKind = ""

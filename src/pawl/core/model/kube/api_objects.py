@@ -395,7 +395,7 @@ class NodeMetaPart(MetaPart, frozen=True, kw_only=True):
     @property
     def manual_labels(self) -> tuple[str, ...]:
         """The keys of the labels that only kubectl, Terraform or the Python client (Ansible) owns.
-        Unlike a kubelet or a controller, these tools do not label a new node by themselves."""
+        Unlike a kubelet or a controller, these tools do not label a new node automatically."""
         manual, automatic = set[str](), set[str]()
         for entry in self.managed_fields or ():
             if entry.owned and entry.owned.metadata:
