@@ -163,7 +163,7 @@ class LabMachine:
             f"--machine={self.lab.name}.{self.name}",
             f"--hostname={self.name}",
             "--capability=all",
-            "--system-call-filter=add_key keyctl bpf request_key seccomp",
+            "--system-call-filter=add_key keyctl bpf perf_event_open request_key seccomp",
             *self._binds(spec),
         ]
         script = Path(str(resources.files("lab.machines") / "supervise.sh"))

@@ -71,8 +71,13 @@ def created_labs() -> dict[str, Lab]:
 
 @pytest.fixture(scope="session", autouse=True)
 def check_host_kernel_parameters() -> Iterator[None]:
-    """Fail if a lab's kubelet changed the kernel parameters of the test host."""
-    names = ("kernel/panic", "kernel/panic_on_oops", "vm/overcommit_memory")
+    """Fail if a lab changed the kernel parameters of the test host."""
+    names = (
+        "kernel/panic",
+        "kernel/panic_on_oops",
+        "kernel/timer_migration",
+        "vm/overcommit_memory",
+    )
     before = {name: Path("/proc/sys", name).read_text() for name in names}
     yield
     assert {name: Path("/proc/sys", name).read_text() for name in names} == before

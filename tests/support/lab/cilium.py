@@ -12,15 +12,14 @@ from lab.shell import run
 from support.lab.ecosystem.cluster import NODES, START_SECONDS, ApplicationCluster
 from support.lab.health import wait_until_healthy
 
-# Cilium sets two kernel parameters that are not namespaced, so files cover them. Its cgroup
-# programs stay inside the machine, because it mounts cgroup2 in the machine's cgroup namespace.
+# The two checks protect the host. Cilium sets a kernel parameter that only a reboot resets, and
+# attaches programs to the cgroup at this mount point. The host's root cgroup has no cgroup.type.
 _PREPARE_NODE = """
-set -e
-for name in unprivileged_bpf_disabled timer_migration; do
-    echo 0 >/run/$name
-    mount --bind /run/$name /proc/sys/kernel/$name
-done
-mkdir -p /sys/fs/bpf /lib/modules
+set -ex
+mkdir -p /run/cilium/cgroupv2 /sys/fs/bpf /lib/modules
+mountpoint -q /run/cilium/cgroupv2 || mount -t cgroup2 none /run/cilium/cgroupv2
+test -e /run/cilium/cgroupv2/cgroup.type
+test /proc/sys/kernel/unprivileged_bpf_disabled -ef /run/sysctls/unprivileged_bpf_disabled
 mountpoint -q /sys/fs/bpf || mount -t bpf bpf /sys/fs/bpf
 mount --make-rshared /
 iptables-save | grep -v -e KUBE- -e CNI- | iptables-restore
