@@ -46,6 +46,7 @@ class RealProvider(grpc.GenericRpcHandler):  # type: ignore[misc]
         environment |= {
             "AWS_ENDPOINT_URL_S3_CONTROL": "http://s3-control.invalid",
             "TF_LOG": "off",
+            "GOGC": "400",
             **{name: value for name, value in os.environ.items() if name.startswith("AWS_")},
         }
         self._process = subprocess.Popen(

@@ -15,6 +15,7 @@ ETCD_IMAGE = (
     'override_containers = { etcd = { repo = "quay.io/coreos/etcd", tag = var.etcd_version } }'
 )
 CREATE = """#!/bin/sh -e
+export GOGC=400
 GIT_CONFIG_GLOBAL=$PWD/gitconfig tofu init -no-color -plugin-dir=plugins
 # The workers read a file that the control plane's module writes.
 tofu apply -no-color -auto-approve -target=module.network -target=module.master >create.log
