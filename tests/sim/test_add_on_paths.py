@@ -218,3 +218,18 @@ async def test_plan_rejects_a_chart_that_requires_a_later_kubernetes_version() -
     required["41.17.9"] = ">=1.32.0-0"
     with pytest.raises(Refused, match=r"PAWL-A005 .* on Kubernetes 1\.31"):
         await plan(cluster.session(), ADD_ONS_ONLY)
+
+
+@virtual
+async def test_chart_is_installed_while_its_kube_version_allows_it() -> None:
+    cluster = new_cluster()
+    cilium = add_release(cluster, "cilium", available="1.18.3 1.19.4")
+
+    async def next_hop() -> str:
+        steps = (await plan_to_1_34(cluster)).steps
+        start = [s.action.kind for s in steps].index("install-add-on")
+        return next(s.id for s in steps[start:] if s.action.kind == "upgrade-api-server")
+
+    assert "/1.34.0/" in await next_hop()
+    cilium.kube_versions["41.19.4"] = "<1.33.0-0"
+    assert "/1.33.0/" in await next_hop()

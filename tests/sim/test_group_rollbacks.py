@@ -10,9 +10,9 @@ from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.plan import Plan, Target
 from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.simulator.cluster import SimCluster
-from support.sim.group_runs import changes, complete, roll_back
+from support.sim.group_runs import At, changes, complete, kill, roll_back, target_for
 from support.sim.groups import assert_settled, grouped
-from support.sim.harness import RUN, build_plan, run_plan, versions, virtual
+from support.sim.harness import RUN, Crash, build_plan, run_plan, versions, virtual
 
 OLD, NEW = "1.30.14", "1.31.14"
 TARGET = Target(kubernetes=NEW)
@@ -94,3 +94,39 @@ async def test_failed_canary_keeps_the_new_control_plane_and_can_be_retried() ->
     cluster.world.groups["control-plane"].boots = True
     await complete(cluster, rollback, "run-back")
     assert_rolled_back(cluster, 1)
+
+
+@pytest.mark.parametrize("surge", [True, False])
+@virtual
+async def test_workers_that_are_not_ready_are_replaced_first(surge: bool) -> None:
+    cluster = grouped("worker", surge=surge, kubernetes=OLD, kubeadm=True, workloads=surge)
+    plan = await upgrade(cluster)
+    broken = sorted(m.name for m in cluster.state().groups[0].active)[1:]
+    for name in broken:
+        cluster.world.hosts[name].units["kubelet"].state = "failed"
+    await cluster.session().clock.sleep(120)
+    rollback = rollback_plan(cluster, plan)
+    for name in broken if surge else ():  # Their pods may still be running.
+        ended = await run_plan(cluster, rollback, run="run-back")
+        assert f"node {name} is not Ready and still has" in ended.why
+        await cluster.session().kube.delete_node(name)
+    await complete(cluster, rollback, "run-back")
+    assert [s.action.host for s in rollback.steps if s.action.REMOVES_MACHINE][:2] == broken
+    assert_rolled_back(cluster)
+
+
+@virtual
+async def test_last_etcd_machine_is_verified_after_the_journal_is_lost() -> None:
+    cluster, target = grouped("etcd", surge=False), target_for("etcd")
+    with pytest.raises(Crash):
+        await complete(
+            cluster, build_plan(cluster, target), hook=At("after", "retire-machine", kill, 3)
+        )
+    cluster.journal = type(cluster.journal)()
+    await cluster.session().clock.sleep(600)
+    assert versions(cluster)["etcd"] == {target.etcd}
+    before = cluster.state().groups[0].machines
+    await upgrade(cluster, target)
+    assert cluster.state().groups[0].machines == before
+    assert not any(p.replacements for p in cluster.state().progress)
+    assert_settled(cluster)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from typing import Any
 
@@ -10,8 +11,10 @@ from msgspec.structs import replace
 
 from pawl.app.rollback import find_rollback
 from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
+from pawl.check.changelog.facts import ApiFacts
 from pawl.core.engine import upgrade_records
-from pawl.core.model.errors import Refused
+from pawl.core.model.errors import Refused, Unreachable
+from pawl.core.model.facts.host_config import Document, HostUse, Setting
 from pawl.core.model.findings import finding
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.config import KubesprayConfig
@@ -240,3 +243,75 @@ async def test_record_of_another_version_or_with_unverifiable_images_is_refused(
     servers = tuple(replace(server, version="1.38.0") for server in state.api_servers)
     with pytest.raises(Refused, match=r"does not upgrade to 1\.38"):
         await upgrade_records.read(kube, replace(state, api_servers=servers))
+
+
+@virtual
+async def test_rollback_does_not_start_without_its_record(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def fail(*_: object) -> None:
+        raise Unreachable("denied")
+
+    cluster = small_cluster()
+    await upgrade(cluster)
+    plan, upgraded = await rollback_plan(cluster), versions(cluster)
+    with monkeypatch.context() as patch:
+        patch.setattr(type(cluster.session().kube), "write_record", fail)
+        with pytest.raises(Unreachable, match="denied"):
+            await run_plan(cluster, plan, run="back")
+    assert versions(cluster) == upgraded
+    with pytest.raises(Crash):
+        await run_plan(cluster, plan, run="back", hook=CrashAtEachEffect())
+    record = cluster.world.records["pawl-upgrade-1.37"]
+    del record["rolled-back-by"]  # as if the API had been down at the start
+    await complete(cluster, plan, "back")
+    assert "rolled-back-by" in record
+
+
+@virtual
+async def test_lost_plan_record_can_be_restored() -> None:
+    cluster = small_cluster()
+    await upgrade(cluster)
+    for host in cluster.world.hosts.values():
+        host.plans.clear()
+    with pytest.raises(Refused) as refused:
+        await rollback_plan(cluster)
+    pattern = r"echo (\w+) > \S+\.plans'?/(\w+)` as root on ([\w-]+)"
+    ((status, digest, name),) = re.findall(pattern, str(refused.value))
+    cluster.world.hosts[name].plans[cluster.world.epoch_file, digest] = status
+    await rollback_plan(cluster)
+
+
+@virtual
+async def test_host_problems_block_only_an_unsafe_restart_after_finalization() -> None:
+    cluster = small_cluster()
+    await upgrade(cluster)
+    await upgrade(cluster, "1.37.1", "patch")
+    cluster.world.hosts["worker-1"].disk_free = 0
+    assert "PAWL-H004" in {f.code for f in (await rollback_plan(cluster)).findings}
+    cluster.world.hosts["cp-1"].certificates = {"/pki/apiserver.crt": cluster.world.now - 1}
+    with pytest.raises(Refused, match=r"has expired.*pawl check waive PAWL-B008"):
+        await rollback_plan(cluster)
+    patch = await rollback_plan(cluster, "patch", "preflight")
+    assert {f.code for f in patch.findings if not f.is_blocking} == {"PAWL-H003", "PAWL-H004"}
+
+
+@virtual
+async def test_settings_of_the_kube_proxy_daemonset_are_checked() -> None:
+    cluster = small_cluster(kubeadm=True, kubernetes="1.30.0")
+    await upgrade(cluster, "1.31.0")
+
+    async def check(values: dict[str, str] | None) -> None:
+        settings = tuple(Setting(key=key, value=value) for key, value in (values or {}).items())
+        config = Document(component="kube-proxy", role="config", path="f", settings=settings)
+
+        async def api_facts() -> ApiFacts:
+            return ApiFacts(proxies=(HostUse(host="ds", documents=(config,)),) if values else None)
+
+        session: Any = cluster.session()
+        session.api_facts = api_facts
+        await find_rollback(session, RUN)
+
+    await check({"mode": "nftables", "featureGates.NFTablesProxyMode": "true"})
+    with pytest.raises(Refused, match=r"(?s)B004.*gate ImageVolume.*B004.*nftables mode"):
+        await check({"mode": "nftables", "featureGates.ImageVolume": "true"})
+    with pytest.raises(Refused, match="B006 kube-proxy configuration"):
+        await check(None)

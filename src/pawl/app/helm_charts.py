@@ -18,6 +18,9 @@ from pawl.core.model.plan import Plan
 from pawl.core.model.version import Minor, Version
 from pawl.core.preflight.add_ons import Schedule
 
+_MINORS = tuple(Minor(1, minor) for minor in range(24, 60))
+"""The Kubernetes versions for which a chart's `kubeVersion` is evaluated in advance."""
+
 
 async def with_charts(
     cluster: ClusterPorts, state: ClusterState, as_of: Plan | None
@@ -44,8 +47,30 @@ async def with_charts(
             ) from error
         planned = {c for a in installs if a.workload == add_on.workload for c in a.charts.items()}
         charts = dict(chart for chart in listed if not planned or chart in planned)
-        state = with_add_on(state, replace(found, helm=replace(found.helm, charts=charts)))
+        helm = replace(found.helm, charts=charts)
+        # Each query downloads a chart, so only the newest patch of each line is queried.
+        running, goal = (
+            Version.parse(helm.version),
+            add_on.version and Version.parse(add_on.version),
+        )
+        newer = (v for v in charts if running < Version.parse(v) <= (goal or Version.parse(v)))
+        for version in {Minor.parse(v): v for v in sorted(newer, key=Version.parse)}.values():
+            with suppress(
+                StepFailed
+            ):  # `planned_chart_findings` fails if the plan needs the chart.
+                fields = await cluster.add_ons.chart_metadata(add_on, charts[version])
+                pairs = ((version, str(m)) for m in _MINORS if _excludes(fields, m))
+                helm = replace(helm, excluded=(*helm.excluded, *pairs))
+        state = with_add_on(state, replace(found, helm=helm))
     return state
+
+
+def _excludes(chart: dict[str, str], minor: Minor) -> bool:
+    """Return whether a chart's `kubeVersion` excludes a Kubernetes minor version."""
+    with suppress(ValueError):  # Without a valid constraint, the step's dry run decides.
+        required = Constraint(chart.get("kubeVersion", ""))
+        return not any(required.admits(Version.parse(f"{minor}.{p}")) for p in (0, 99))
+    return False
 
 
 async def planned_chart_findings(
@@ -64,15 +89,13 @@ async def planned_chart_findings(
         for version, when, hop in (i for i in upgrade.installs if i.version in charts):
             minor = max(start, hop if when == "after" else Minor(hop.major, hop.minor - 1))
             fields = await cluster.add_ons.chart_metadata(add_on, charts[version])
-            with suppress(ValueError):  # Without a valid constraint, the step's dry run decides.
-                required = Constraint(fields.get("kubeVersion", ""))
-                if not any(required.admits(Version.parse(f"{minor}.{p}")) for p in (0, 99)):
-                    message = (
-                        f"would get chart {charts[version]} on Kubernetes {minor}, but that chart "
-                        f"requires kubeVersion {required.text!r}."
-                    )
-                    remedy = "Set another `version` for it, or upgrade it in a separate plan."
-                    found.append(
-                        finding("A005", Subject.of("Helm release", add_on.release), message, remedy)
-                    )
+            if _excludes(fields, minor):
+                message = (
+                    f"would get chart {charts[version]} on Kubernetes {minor}, but that chart "
+                    f"requires kubeVersion {fields['kubeVersion']!r}."
+                )
+                remedy = "Set another `version` for it, or upgrade it in a separate plan."
+                found.append(
+                    finding("A005", Subject.of("Helm release", add_on.release), message, remedy)
+                )
     return found

@@ -20,7 +20,7 @@ from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.events import BackupRecord
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.plan import Plan, Target
+from pawl.core.model.plan import Plan, Target, digest_of
 from pawl.core.model.run_state import RunState
 from pawl.core.model.similar_findings import merge_unread
 from pawl.core.planning.rollback import manual_restore, restore
@@ -29,6 +29,7 @@ from pawl.core.planning.rollback.steps import RestoredVersions, plan_before_rest
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.preflight import interrupted
 from pawl.core.preflight.excluded_workers import exclude
+from pawl.core.preflight.rollback_checks import rollback_preflight
 
 
 class RollbackOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,8 +81,10 @@ async def find_rollback_options(session: ClusterPorts, run: str) -> RollbackOpti
         raise Refused(
             [
                 f"PAWL-P006 run {run}: the cluster has no record that pawl "
-                f"started plan {plan.digest[:12]}, so pawl does not derive a rollback from it. "
-                "Plan a downgrade to the older version instead, with `pawl plan --to VERSION`."
+                f"started plan {digest_of(plan)}. Either the plan is forged, or the record was "
+                "lost, for example with replaced hosts. Only if your own copy of the approved plan "
+                f"has this digest, run {plan_records.manual_record_command(session, plan)}, and "
+                "then run `pawl rollback` again."
             ]
         )
     # A rollback can leave out only those unavailable workers that still have their old version.
@@ -174,6 +177,8 @@ async def prepare_rollback(
         plan = await with_rollback_checksums(plan, state, session.artifacts, session.runtime)
         if plan.origin and plan.origin.from_minor:
             plan = await with_readiness(session, plan, state, report)
+        elif found := tuple(rollback_preflight(plan, state, config)):
+            plan = msgspec.structs.replace(plan, findings=(*plan.findings, *found)).with_digest()
         return RollbackProcedure(
             option=selected or RollbackOption(path=plan.steps[0].rollback, to_step=to_step),
             plan=plan,

@@ -35,6 +35,7 @@ from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback, ignore_progress
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.preflight.removed import ComponentUpgrade
+from pawl.core.preflight.rollback_checks import rollback_preflight
 from pawl.core.report.runbook import OwnerLookup
 
 
@@ -56,7 +57,8 @@ async def with_readiness(
     readings = [r for r in await cluster.read_host_usage() if state.host(r.use.host)]
     host, new, downgrade = find_downgrade(release_data_for(config), state, readings, old)
     skipped = {name: why for name, why in skipped_checks((), config).items() if name != "changelog"}
-    objects, facts, found = ObjectCheck(downgrade), InventoryFacts(), list[Finding]()
+    objects, facts = ObjectCheck(downgrade), InventoryFacts()
+    found = list(rollback_preflight(plan, state, config))
     if not downgrade.data.covers(downgrade.new):
         found.append(
             unread_source("release data", f"this pawl version ends at {downgrade.data.newest}")
@@ -116,17 +118,18 @@ async def _check_settings(
         subject = Subject(name, host=host, part=f"{where} {problem}")
         return finding("B004", subject, problem, remedy, warn=is_replaced, where=where)
 
-    names = [name for name in (*CONTROL_PLANE, *WORKER) if any(r.use.of(name) for r in readings)]
+    names, proxies = (*CONTROL_PLANE, *WORKER), (await cluster.api_facts()).proxies
+    uses = (*(reading.use for reading in readings), *(proxies or ()))
     found = [
         report(use.host, name, f"uses {setting}, which {name} {old} does not have.", where)
-        for use in (reading.use for reading in readings)
+        for use in uses
         for name in names
         for setting, where in new_settings(
             ComponentUpgrade(use, name, downgrade.old, downgrade.data)
         )
     ]
     if not found and "binaries" not in cluster.config.findings.skip:
-        binaries = [(name, str(old)) for name in names]
+        binaries = [(name, str(old)) for name in names if any(r.use.of(name) for r in readings)]
         _, _, rejected = await validate_flags_locally(
             cluster.flag_validator, readings, binaries, ""
         )
@@ -134,9 +137,9 @@ async def _check_settings(
             report(r.host, r.component, f"would not start with {old}: {r.complaint}", r.where)
             for r in rejected
         )
-    unread = (
-        unread_source(f"{u.source} on {r.use.host}", u.why) for r in readings for u in r.use.unread
-    )
+    if proxies is None:
+        found.append(unread_source("kube-proxy configuration", "an API request failed."))
+    unread = (unread_source(f"{u.source} on {use.host}", u.why) for use in uses for u in use.unread)
     return [*found, *unread]
 
 

@@ -15,6 +15,8 @@ from pawl.core.model.version import Version
 from pawl.core.preflight import removed
 from pawl.core.release_data import add_on_matrix
 
+_NFTABLES_GATE = "NFTablesProxyMode"
+
 
 def new_settings(component: removed.ComponentUpgrade) -> Iterator[tuple[str, Location]]:
     """Yield the name and location of each setting that the component's target version lacks."""
@@ -36,6 +38,11 @@ def _settings(component: removed.ComponentUpgrade) -> Iterator[tuple[str, list[s
     for use in removed.gates(component.use, name):
         if gate := data.by_gate.get(use.name):
             yield f"the feature gate {use.name}", [s.minor for s in gate.stages], use.where
+    if name == "kube-proxy" and (mode := component.use.proxy_mode()) and mode.value == "nftables":
+        gate = data.by_gate[_NFTABLES_GATE]
+        is_set = any(g.on and g.name == _NFTABLES_GATE for g in removed.gates(component.use, name))
+        added = [stage.minor for stage in gate.stages if stage.default or is_set]
+        yield "the nftables mode", added, component.location(mode.path, mode.line)
     for plugin, _, where in removed.configured_plugins(component):
         if name == "kube-apiserver":
             added = [each.added for each in data.plugins if each.plugin == plugin]

@@ -375,9 +375,9 @@ def _control_plane_blocker(action: Action, state: ClusterState) -> str | None:
 def _reverts_failed_node(action: Action, state: ClusterState) -> bool:
     """Return whether the action rolls back a NotReady node, which removes no capacity."""
     node = state.node(action.node)
-    if not (isinstance(action, UpgradeNode) and action.source) or node is None or node.ready:
+    if not isinstance(action, UpgradeNode | ReplaceMachine) or node is None or node.ready:
         return False
-    return Version.parse(action.target) < Version.parse(action.source)
+    return bool(action.source) and Version.parse(action.target) < Version.parse(action.source)
 
 
 def _node_blocker(node: str, state: ClusterState, running: list[Step]) -> str | None:

@@ -8,6 +8,7 @@ plane. If pawl has no SSH access to any such host, a ConfigMap in kube-system ha
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import get_args
@@ -52,21 +53,23 @@ async def _write(
     if _configured_hosts(ports):
         await gather(record, names)
     else:
-        await _write_to_api(ports, digest, status)
+        # A run without a record could not be rolled back. A run that has ended keeps its result.
+        await write_to_api(ports, CONFIG_MAP, {digest: status}, required=status == "running")
 
 
 def _configured_hosts(ports: ClusterPorts) -> set[str]:
     return {h.name for h in ports.config.hosts if TRUSTED_ROLES.intersection(h.roles)}
 
 
-async def _write_to_api(ports: ClusterPorts, digest: str, status: PlanStatus) -> None:
-    """Write the only record of a plan. A run must not start without it, because it could not be
-    rolled back. A run that has ended keeps its result even if the write fails."""
+async def write_to_api(
+    ports: ClusterPorts, name: str, data: dict[str, str], *, required: bool = True
+) -> None:
+    """Add entries to a ConfigMap, with retries. Raise `Unreachable` if a required write fails."""
     for attempts_left in reversed(range(API_ATTEMPTS)):
         try:
-            return await ports.kube.write_record(CONFIG_MAP, {digest: status})
+            return await ports.kube.write_record(name, data)
         except PawlError as error:
-            if not attempts_left and status == "running":
+            if not attempts_left and required:
                 raise Unreachable(f"Cannot record the plan in the cluster: {error}") from error
         await ports.clock.sleep(1.0)
 
@@ -107,3 +110,14 @@ async def read(ports: ClusterPorts, plan: Plan) -> set[PlanStatus]:
             f"{errors[0]}"
         )
     return {result for result in statuses if result is not None}
+
+
+def manual_record_command(ports: ClusterPorts, plan: Plan) -> str:
+    """Return the command with which an operator restores a plan's record, and where to run it."""
+    digest, path = digest_of(plan), shlex.quote(f"{ports.config.layout.epoch_file}.plans")
+    if hosts := _configured_hosts(ports):
+        return f"`mkdir -p {path} && echo ended > {path}/{digest}` as root on {min(hosts)}"
+    return (
+        f"`kubectl -n kube-system create configmap {CONFIG_MAP}; kubectl -n kube-system patch "
+        f"""configmap {CONFIG_MAP} -p '{{"data":{{"{digest}":"ended"}}}}'`"""
+    )

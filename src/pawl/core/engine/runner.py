@@ -170,6 +170,13 @@ class Runner:
         self._lock.note(
             LockRecord(holder=self._fence.holder, epoch=self._fence.epoch, run=self._journal.run)
         )
+        # If the API is down now, the last step of the rollback writes this record.
+        if any(a.ready for a in state.api_servers) and not initial_view.run:
+            try:
+                await upgrade_records.record_rollback(self._ports, self._plan)
+            except PawlError:
+                await self._fence.release()
+                raise
         trusted = plan_records.trusted_hosts(state)
         await plan_records.end_origin(self._ports, trusted, self._plan, self._fence.epoch)
         await plan_records.write(self._ports, trusted, self._plan, "running", self._fence.epoch)

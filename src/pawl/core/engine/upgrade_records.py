@@ -13,6 +13,8 @@ import zlib
 import msgspec
 from msgspec.structs import replace
 
+from pawl.core.engine.cluster_ports import ClusterPorts
+from pawl.core.engine.plan_records import write_to_api
 from pawl.core.model.actions import UpgradeAddOns, UpgradeApiServer
 from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.errors import PawlError, Refused
@@ -34,11 +36,16 @@ def _running_minor(state: ClusterState) -> Minor | None:
     return max((m for a in state.api_servers if (m := minor_of(a.version or ""))), default=None)
 
 
+async def record_rollback(ports: ClusterPorts, plan: Plan) -> None:
+    """Record that a plan rolls back a minor version, if it does. Raise `Unreachable` if the write
+    fails, because only this record prevents a rollback by a second minor version."""
+    if plan.origin and plan.origin.from_minor:
+        await write_to_api(ports, _name(plan.origin.from_minor), {_ROLLED_BACK: plan.digest})
+
+
 async def write(kube: Kube, plan: Plan, run: str) -> str | None:
-    """Record a minor version upgrade or its rollback. Return a warning if the write fails."""
+    """Record a minor version upgrade. Return a warning if the write fails."""
     try:
-        if plan.origin and plan.origin.from_minor:
-            await kube.write_record(_name(plan.origin.from_minor), {_ROLLED_BACK: run})
         for minor in _new_minors(plan):
             packed = base64.b64encode(zlib.compress(msgspec.json.encode(plan))).decode()
             await kube.write_record(_name(minor), {"run": run, "plan": packed})

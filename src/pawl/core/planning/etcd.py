@@ -124,6 +124,10 @@ def plan_etcd(draft: Draft) -> None:
         return
     for hop in path or (target,):
         _hop(draft, hop)
+    for group in (g for g in state.groups if g.role == "etcd"):
+        # The last new machine can be healthy but unverified. This step completes its replacement.
+        if any(p.group == group.name and p.replacements for p in state.progress):
+            groups.publish(draft, group, target)
     _converge(draft, target)
 
 

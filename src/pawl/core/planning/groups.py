@@ -8,7 +8,7 @@ the replacement of etcd members, which follows the same rules as their upgrade i
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from pawl.core.model.actions import (
     PointOfNoReturn,
@@ -106,6 +106,13 @@ def plan_worker_group(draft: Draft, group: Group, target: Version) -> None:
         for node in nodes[1:]:
             _replace(draft, group, node.host, target)
     _verify(draft, group, target)
+
+
+def replace_workers(draft: Draft, group: Group, target: Version, nodes: Collection[str]) -> None:
+    """Add the steps that replace the group's old machines among `nodes`, ahead of its rollout."""
+    for node in map(draft.state.node_on, _old_hosts(draft, group, target)):
+        if node and node.name in nodes:
+            _replace(draft, group, node.host, target)
 
 
 def publish(draft: Draft, group: Group, target: Version, source: str = "") -> None:

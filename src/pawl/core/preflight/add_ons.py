@@ -90,6 +90,6 @@ def _helm_installs(
     goal = Version.parse(add_on.version) if add_on.version else None
     if goal and goal <= running:
         return []
-    path = find_path(known, running, minors, map(Version.parse, helm.charts), goal)
+    path = find_path(known, running, minors, map(Version.parse, helm.charts), goal, helm.excluded)
     # The planner refuses a direct upgrade to an unreachable goal, and names the missing versions.
     return [Install(str(goal), "before", minors[0])] if path is None else path

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Literal, NamedTuple
 
 from pawl.core.model.version import Minor, Version
@@ -26,6 +26,8 @@ class _Cost(NamedTuple):
     premature_installs: int = 0
     """Installations on a Kubernetes version that is too old for the release."""
     unsupported_hop_ends: int = 0
+    excluded_installs: int = 0
+    """Installations that Helm would reject. If one is unavoidable, PAWL-A005 reports it."""
     unsupported_installs: int = 0
     installs: int = 0
     hops_in_advance: int = 0
@@ -41,6 +43,7 @@ def find_path(
     minors: Sequence[Minor],
     available: Iterable[Version],
     goal: Version | None = None,
+    excluded: Collection[tuple[str, str]] = (),
 ) -> list[Install] | None:
     """Return the add-on's upgrades in order, or None if `goal` cannot be reached.
 
@@ -51,6 +54,7 @@ def find_path(
         minors: The consecutive Kubernetes versions, starting with the current one.
         available: The releases that can be installed.
         goal: The release to end with, which must be newer than `installed`.
+        excluded: Pairs of a release and a Kubernetes minor version that its chart excludes.
     """
     newest_patches = {
         (v.minor_line, addon.row(v)): v for v in sorted(available) if installed < v <= (goal or v)
@@ -86,6 +90,7 @@ def find_path(
                 row = rows[new]
                 step = _Cost(
                     premature_installs=row is not None and minors[index] < Minor.parse(row.oldest),
+                    excluded_installs=(str(new), str(minors[index])) in excluded,
                     unsupported_installs=is_unsupported(new, index),
                     installs=1,
                     hops_in_advance=last - index or len(minors),  # prefers "before" to "after"

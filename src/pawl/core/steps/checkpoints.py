@@ -17,6 +17,7 @@ from pawl.core.drain.planning.forecast import (
 )
 from pawl.core.engine import ownership
 from pawl.core.engine.context import Context
+from pawl.core.engine.upgrade_records import record_rollback
 from pawl.core.model import waivers
 from pawl.core.model.actions import (
     CheckRollbackReadiness,
@@ -393,6 +394,7 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
     """
     if ctx.plan.is_rollback:
         await temporary_changes.revert_changes(ctx, include_in_use=True)
+        await record_rollback(ctx.ports, ctx.plan)
     await cordons.restore_scale_down(ctx)
 
     async def blocker() -> str | None:

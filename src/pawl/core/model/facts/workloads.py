@@ -55,6 +55,8 @@ class HelmRelease(Fact, frozen=True, kw_only=True):
         pins_image: Whether the release's values contain the current image tag.
         has_crds: Whether the chart has a `crds/` directory, which Helm never upgrades.
         charts: The chart version for each available application version. Only planning lists them.
+        excluded: Pairs of an application version and a Kubernetes minor version that its chart's
+            `kubeVersion` excludes.
     """
 
     chart: str
@@ -65,6 +67,7 @@ class HelmRelease(Fact, frozen=True, kw_only=True):
     pins_image: bool = False
     has_crds: bool = False
     charts: dict[str, str] | None = None
+    excluded: tuple[tuple[str, str], ...] = ()
 
     @property
     def is_pending(self) -> bool:

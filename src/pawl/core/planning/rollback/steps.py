@@ -230,10 +230,12 @@ def _plan(
     _kubelets(draft, [a for a in actions if a.node in failed])
     if actions:
         _uncordon_unchanged_nodes(draft, plan, view, {a.node for a in actions})
-    _add_ons(draft, actions, "after")
-    _kube_proxies(draft, actions)
     if release and state.groups:  # New workers join with the old kubeadm.
         plan_config_revert(draft, release)
+    for group, previous in _publish_previous(draft, actions, "worker") if failed else ():
+        groups.replace_workers(draft, group, previous, failed)
+    _add_ons(draft, actions, "after")
+    _kube_proxies(draft, actions)
     _worker_groups(draft, actions)
     _kubelets(draft, [a for a in actions if a.node not in failed])
     roll_back_containerd(draft)

@@ -69,6 +69,7 @@ CODES: dict[str, str] = {
     "PAWL-B005": "an add-on needs the new version",
     "PAWL-B006": "a rollback readiness check could not read its data",
     "PAWL-B007": "the old version fails in the rehearsal of the rollback",
+    "PAWL-B008": "a running component would not restart in a rollback",
     "PAWL-C029": "the rollback is best effort",
     "PAWL-G012": "a template would skip an intermediate version",
     "PAWL-P001": "the target cannot be reached as requested",
