@@ -14,8 +14,8 @@ from support.lab.pawl_process import Event, Pawl, PawlRun
 from support.lab.version_results import assert_no_user_impact
 
 KUBECTL = ("kubectl", "--kubeconfig=/etc/kubernetes/admin.conf")
-PROBES = {"etcd_writes_per_second": 15, "service_per_second": 1}
-"""Prober rates that are reduced to save CPU. The API request rate is unchanged."""
+PROBES = {"service_per_second": 1}
+"""Prober rates that are reduced to save CPU. The API and etcd rates are unchanged."""
 TEMPLATE_CHANGES = {
     "1.34": r"creationTimestamp: null|ports:|name: probe-port|protocol: TCP"
     r"|(- containerPort|port): (6443|10257|10259|probe-port)"

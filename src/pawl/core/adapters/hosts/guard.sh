@@ -84,14 +84,17 @@ verify_file() { # DIRECTORY NAME SHA256
 }
 
 # verify DIRECTORY: verify its files against the SHA-256 list on stdin. The checksums are saved in .checksums with
-# the size and ctime of each file. A ctime cannot be forged, so facts.sh does not need to hash a file again
-# until it changes. Failure to save them is ignored, because a full disk must not prevent a rollback.
+# the size and ctime of each file. A ctime cannot be forged, so a file is not hashed again until it changes,
+# or until a day has passed, in case the disk has corrupted it.
+# Failure to save the checksums is ignored, because a full disk must not prevent a rollback.
 verify() {
 	[ -d "$1" ] || fail 74 "$1 does not exist"
 	reject_link "$1"
-	rm -f -- "$1/.checksums"
 	wanted=$(cat)
-	stamps=$(find "$1" -maxdepth 1 -type f -printf '%f\t%s.%C@\n')
+	stamps=$(find "$1" -maxdepth 1 -type f ! -name .checksums -printf '%f\t%s.%C@\n')
+	recorded=$(find "$1" -maxdepth 1 -type f -name .checksums -user "$(id -u)" -mtime 0 -exec cat {} +) || recorded=''
+	[ -z "$recorded" ] || [ "$recorded" != "$(printf '%s\n' "$wanted" "$stamps")" ] || return 0
+	rm -f -- "$1/.checksums"
 	printf '%s\n' "$wanted" | while read -r sum name; do
 		verify_file "$1" "$name" "$sum"
 	done || exit 74
