@@ -54,11 +54,7 @@ def minor(number: int) -> dict[str, Any]:
         "gates": _gates(goread.read(dirs, "gates", *goread.GATES), number),
         "listed_gates": listed_gates(kubernetes),
         "plugins": goread.read(dirs, "plugins", "k8s.io/kubernetes/pkg/kubeapiserver/options"),
-        "configurations": {
-            f"{row['group']}/{row['version']}": row["kinds"]
-            for row in goread.read(dirs, "kinds", *configuration_packages(dirs))
-            if row["group"] != "?"  # the kubeconfig, which has no group
-        },
+        "configurations": configurations(goread.read(dirs, "kinds", *configuration_packages(dirs))),
         "flags": {name: _flags(found) for name, found in flags.items()},
         "volumes": volumes(kubernetes),
         "clouds": clouds(kubernetes),
@@ -133,6 +129,16 @@ def listed_gates(kubernetes: Path) -> list[str]:
                 names |= set(re.findall(r"^- name: (\S+)", other.read_text(), re.M))
             return sorted(names)
     return []
+
+
+def configurations(packages: list[dict[str, Any]]) -> dict[str, list[str]]:
+    """Return the kinds of each "group/version". Several packages can register kinds in one."""
+    out: dict[str, list[str]] = {}
+    for package in packages:
+        if package["group"] != "?":  # the kubeconfig, which has no group
+            api = f"{package['group']}/{package['version']}"
+            out[api] = sorted({*out.get(api, ()), *package["kinds"]})
+    return out
 
 
 def configuration_packages(dirs: dict[str, Path]) -> list[str]:

@@ -13,7 +13,7 @@ from support.paths import ROOT
 
 sys.path.insert(0, str(ROOT))
 
-from tools.release_data import checksums, manifest, upstream
+from tools.release_data import checksums, extract, manifest, upstream
 
 A, B = "a" * 64, "b" * 64
 
@@ -50,3 +50,8 @@ def test_missing_checksums_come_from_upstream_once_a_release_is_published(tmp_pa
         )
     assert (etcd["platform"], etcd["archive"]) == ("linux-amd64", f"sha256:{A}")
     assert kubernetes["binaries"] == dict.fromkeys(checksums.BINARIES, B)
+
+
+def test_kinds_of_packages_with_the_same_group_and_version_are_merged() -> None:
+    packages = [{"group": "g", "version": "v1", "kinds": [kind]} for kind in "BA"]
+    assert extract.configurations(packages) == {"g/v1": ["A", "B"]}
