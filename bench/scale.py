@@ -1,9 +1,10 @@
 """Measure how pawl's CPU time and memory grow with the size of a cluster.
 
-    python bench/scale.py [plan] [run] [memory] [ssh] [--divide N] [--kubeadm] [--replace]
+    python bench/scale.py [ROW...] [--divide N] [--kubeadm] [--replace]
 
 plan     The CPU time to plan an upgrade of a simulated cluster with 250 and 1,000 workers.
 run      The engine's CPU time per node in a simulated upgrade of 100 and 1,000 workers.
+duration The predicted minutes of a kubeadm upgrade of 300 workers, including kube-proxy.
 memory   The peak memory to plan an upgrade and its drains, for 1,000 nodes and 30,000 pods.
 ssh      The duration of `pawl status` with 20 and 200 hosts on one real sshd. This requires root.
 
@@ -51,6 +52,7 @@ from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
 from pawl.core.planning import planner
+from pawl.core.scheduling.predict import wall_seconds
 from pawl.core.verify.availability.applications import Applications, Circumstances
 from pawl.core.verify.availability.tracker import Tracker
 from pawl.simulator.checksums import plan_with_checksums
@@ -95,6 +97,18 @@ def measure_plan(workers: int, args: argparse.Namespace) -> Result:
         steps = len(planner.plan(state, TARGET, config).steps)
         times.append(time.process_time() - started)
     return {"cpu_seconds": statistics.median(times), "steps": steps}
+
+
+def measure_duration(workers: int, _args: argparse.Namespace) -> Result:
+    """Return the planner's estimate for a whole upgrade, with the simulator's short soaks."""
+
+    async def predict() -> Result:
+        cluster = SimCluster(workers=workers, kubeadm=True, workloads=False)
+        steps = planner.plan(cluster.state(), Target(kubernetes="1.37.0"), cluster.config).steps
+        proxy = sum(step.seconds for step in steps if step.phase == "add-ons")
+        return {"minutes": wall_seconds(steps) / 60, "kube_proxy_minutes": proxy / 60}
+
+    return run_virtual(predict())
 
 
 # -- a simulated run -------------------------------------------------------------------------------
@@ -357,6 +371,7 @@ Row = tuple[Callable[[int, argparse.Namespace], Result], tuple[int, ...], float]
 ROWS: dict[str, Row] = {
     "plan": (measure_plan, (250, 1000), 5.0),
     "run": (measure_run, (100, 1000), 2.0),
+    "duration": (measure_duration, (300,), 25.0),
     "memory": (measure_memory, (1000,), 1024.0),
     "ssh": (measure_ssh, (200,), 10.0),
 }

@@ -8,6 +8,7 @@ Only one build runs per cache, because concurrent builds would slow each other d
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import shutil
@@ -32,7 +33,7 @@ from lab.sources.gomodule import (
 from lab.sources.gorun import Go, GoFailed, PackageCounter
 from pawl.core.adapters.artifacts.catalog import MODULES, Platform
 from pawl.core.adapters.artifacts.source import Files, Provided, Request, SourceUnavailable
-from pawl.core.adapters.files import flock, lock_with_progress, remove_tree, size_of_tree
+from pawl.core.adapters.files import flock, lock_with_progress, remove_tree
 from pawl.core.model.errors import ArtifactError
 from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback
 
@@ -302,3 +303,13 @@ def _json_stream(text: str) -> list[_Download]:
         value, at = decoder.raw_decode(text, at)
         found.append(msgspec.convert(value, _Download))
     return found
+
+
+def size_of_tree(path: Path) -> int:
+    """Return the total size in bytes of the files below `path`, ignoring any that disappear."""
+    total = 0
+    for directory, _, names in os.walk(path):
+        for name in names:
+            with contextlib.suppress(OSError):
+                total += os.lstat(os.path.join(directory, name)).st_size
+    return total

@@ -249,6 +249,19 @@ def test_certificate_that_kubeadm_cannot_renew_blocks_the_plan(file: str, left: 
 
 
 @virtual
+async def test_controllers_stop_before_the_kubelet_if_etcd_is_not_a_static_pod() -> None:
+    cluster = SimCluster(kubeadm=True, elections=None, workers=1, workloads=False)
+    for host in cluster.world.hosts.values():
+        host.pods = tuple(name for name in host.pods if name != "etcd")
+    plan = build_plan(cluster, replace(FULL_UPGRADE, etcd="", two_step=False))
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+    events = [e for e in cluster.journal.entries if getattr(e, "effect", "") == "stop"]
+    stops = [e.target for e in events if e.step == "nodes/1.37.0/upgrade/cp-1"]
+    assert stops.index("cp-1/kube-scheduler") < stops.index("cp-1/kubelet")
+
+
+@virtual
 async def test_plan_counts_the_restarts_of_each_static_pod() -> None:
     cluster = SimCluster(kubeadm=True)
     plan = build_plan(cluster, FULL_UPGRADE)
@@ -257,8 +270,8 @@ async def test_plan_counts_the_restarts_of_each_static_pod() -> None:
     assert plan.restarts == {
         "etcd": 2,
         "kube-apiserver": 3,
-        "kube-controller-manager": 1,
-        "kube-scheduler": 1,
+        "kube-controller-manager": 3,
+        "kube-scheduler": 3,
     }
 
 

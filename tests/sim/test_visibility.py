@@ -97,6 +97,8 @@ async def test_run_is_never_silent_for_more_than_15_seconds(output: str) -> None
     assert any("does not respond yet (connection refused) (5" in line for line in heartbeats)
     if output == "json":
         assert all(json.loads(line)["event"] for line in out.getvalue().splitlines())
+    else:
+        assert any("[etcd, about " in line for line in heartbeats)
 
 
 @pytest.mark.parametrize(
@@ -150,9 +152,9 @@ async def test_journal_shows_the_current_wait_or_change() -> None:
     events = cluster.journal.events(result.run)
     activities = [current_activity(fold(events[: i + 1]), e.at + 70) for i, e in enumerate(events)]
     text = "\n".join(filter(None, activities))
-    assert "checking the result of " in text
+    assert "finished staging etcd 3.6.14 on etcd-1" in text
     assert ":  (" not in text, "an activity has no description"
-    assert "/etcd (1 min 10 s)" in text
+    assert ": staging etcd 3.6.14 on etcd-1 (1 min 10 s)" in text
     assert "does not respond yet (connection refused) (1 min 10 s)" in text
     assert current_activity(read_run_state(cluster.journal, result.run), 0.0) is None
 

@@ -12,8 +12,7 @@ import sys
 import textwrap
 import time
 from collections import defaultdict
-from collections.abc import Callable
-from typing import Protocol, TextIO, cast
+from typing import TextIO, cast
 
 import msgspec
 from rich.console import Console, Group, RenderableType
@@ -27,6 +26,7 @@ from rich.text import Text
 from pawl.core.engine.run_journal import RunListener
 from pawl.core.model.actions import StageBinaries
 from pawl.core.model.durations import format_duration
+from pawl.core.model.effect_descriptions import describe_effect
 from pawl.core.model.events import (
     Aborted,
     AnyEvent,
@@ -45,6 +45,7 @@ from pawl.core.model.events import (
 )
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import MOVES, STARTING
+from pawl.core.planning.render import PHASES
 from pawl.core.scheduling.remaining import RemainingTime
 from pawl.output import terminal
 from pawl.output.suggested import with_user_options
@@ -62,13 +63,11 @@ _DETAILS = re.compile(r"\d+|(?s:[;(].*)")
 whether a step is still waiting for the same reason."""
 
 
-class Screen(Protocol):
+class Screen(RunListener):
     """A display for run progress that controls the terminal between `open` and `close`."""
 
     def open(self) -> None: ...
     def close(self) -> None: ...
-    def event(self, event: AnyEvent) -> None: ...
-    def progress(self, step: str, why: str) -> None: ...
     def heartbeat(self, now: float, activity: str) -> None: ...
 
 
@@ -121,18 +120,12 @@ def redirect_to_devnull(out: TextIO) -> None:
         os.close(devnull)
 
 
-class JsonLines(RunListener):
+class JsonLines(Screen):
     """Prints each event as a line of JSON. Heartbeats are not events and go to standard error."""
 
     def __init__(self, out: TextIO) -> None:
         self._printer = LinePrinter(out)
         self._idle = Interval()
-
-    def open(self) -> None:
-        return
-
-    def close(self) -> None:
-        return
 
     def event(self, event: AnyEvent) -> None:
         self._idle.reset(event.at)
@@ -143,7 +136,7 @@ class JsonLines(RunListener):
             LinePrinter(sys.stderr).print_line(f"still running: {activity}")
 
 
-class PlainLines(RunListener):
+class PlainLines(Screen):
     """Prints one line for each change of state, for logs and pipes.
 
     The progress of a wait is not a change of state. Only the heartbeat shows it, when the run has
@@ -153,19 +146,13 @@ class PlainLines(RunListener):
     def __init__(self, plan: Plan, done: set[str], out: TextIO) -> None:
         self._printer = LinePrinter(out)
         self._started_at: float | None = None
-        self._total = len(plan.steps)
+        self._phases, self._phase = {s.id: f"{PHASES[s.phase]}, " for s in plan.steps}, ""
         self._remaining = RemainingTime(plan, done)
         self._started: dict[str, float] = {}
         self._idle = Interval()
         self._waits: defaultdict[tuple[str, str], Interval] = defaultdict(Interval)
         self._current_wait: dict[str, str] = {}
         self._last_verdict = ""
-
-    def open(self) -> None:
-        return
-
-    def close(self) -> None:
-        return
 
     def event(self, event: AnyEvent) -> None:
         if self._started_at is None:
@@ -175,7 +162,8 @@ class PlainLines(RunListener):
 
     def heartbeat(self, now: float, activity: str) -> None:
         if self._idle.is_due(now):
-            self._print(now, f"  still running: {activity}")
+            left = format_duration(self._remaining.seconds(now))
+            self._print(now, f"  still running: {activity} [{self._phase}about {left} left]")
 
     def _print(self, now: float, text: str) -> None:
         self._idle.reset(now)
@@ -195,13 +183,14 @@ class PlainLines(RunListener):
                 return f"run {event.run} {verb}, about {left} to go"
             case StepStarted():
                 self._started[event.step] = event.at
+                self._phase = self._phases.get(event.step, "")
                 self._current_wait.pop(event.step, None)
                 attempt = f" (attempt {event.attempt})" if event.attempt > 1 else ""
                 return f"> {event.step}{attempt}"
             case StepDone():
                 took = format_duration(event.at - self._started.get(event.step, event.at))
                 left = format_duration(self._remaining.seconds(event.at))
-                count = f"{len(self._remaining.done)}/{self._total}"
+                count = f"{len(self._remaining.done)}/{len(self._phases)}"
                 note = f": {event.note}" if event.note else ""
                 return f"  done in {took} [{count}, about {left} left] {event.step}{note}"
             case StepFailed():
@@ -236,7 +225,7 @@ class PlainLines(RunListener):
                 return ""
 
 
-class LiveView(RunListener):
+class LiveView(Screen):
     """Shows one updating line per active step and a progress bar, below the steps that have ended.
 
     Steps that only stage binaries leave no line behind, because a plan has several per host.
@@ -301,7 +290,7 @@ class LiveView(RunListener):
             case StepDone() | StepFailed():
                 self._end_step(event)
             case EffectIntended():
-                self._effect[event.step] = f"{event.effect} {event.target}"
+                self._effect[event.step] = describe_effect(event.effect, event.target)
                 if event.effect not in MOVES:
                     self._why.pop(event.step, None)
             case Waiting() if event.step not in self._started:
@@ -356,10 +345,13 @@ class LiveView(RunListener):
         if self._estimated_at != (int(now), done):
             self._estimated_at, self._seconds_left = (int(now), done), self._remaining.seconds(now)
         left = format_duration(self._seconds_left)
+        phase = next(
+            (f"{PHASES[self._steps[s].phase]}: " for s, _ in active if s in self._steps), ""
+        )
         footer = Table.grid(padding=(0, 1))
         footer.add_row(
-            ProgressBar(total=total, completed=done, width=30, complete_style="cyan"),
-            f"{done}/{total} steps{nodes}, about {left} left",
+            ProgressBar(total=total, completed=done, width=12, complete_style="cyan"),
+            f"{phase}{done}/{total} steps{nodes}, about {left} left",
         )
         notes = [Text(self._checks, "dim"), Text(self._wait or self._activity, "yellow")]
         return Group(*lines, footer, *(note for note in notes if note))
@@ -383,16 +375,11 @@ class LiveView(RunListener):
         return line.append(status, "yellow")
 
 
-def screen_for(output: str, plan: Plan, done: set[str]) -> JsonLines | PlainLines | LiveView:
+def screen_for(output: str, plan: Plan, done: set[str]) -> Screen:
     """Return the display for a run's progress: NDJSON for `-o json`, a live view on a terminal, and
     plain lines elsewhere."""
-    choices: dict[str, Callable[[], JsonLines | PlainLines | LiveView]] = {
-        "json": lambda: JsonLines(sys.stdout),
-        "live": lambda: LiveView(plan, done, terminal.console()),
-        "lines": lambda: PlainLines(plan, done, sys.stdout),
-    }
-    if output == "table":
-        # A dumb terminal (CI, an editor's shell) cannot redraw the live view.
-        redraws = sys.stdout.isatty() and not terminal.console().is_dumb_terminal
-        output = "live" if redraws else "lines"
-    return choices[output]()
+    # A dumb terminal (CI, an editor's shell) cannot redraw the live view.
+    redraws = sys.stdout.isatty() and not terminal.console().is_dumb_terminal
+    if output == "live" or (output == "table" and redraws):
+        return LiveView(plan, done, terminal.console())
+    return JsonLines(sys.stdout) if output == "json" else PlainLines(plan, done, sys.stdout)

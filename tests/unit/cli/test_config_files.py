@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from pawl.cli.check.changelog import _load_facts
 from pawl.cli.main import main
 from pawl.core.kubeconfig.context import current_context
 from pawl.core.kubeconfig.tls import etcd_context
@@ -87,3 +88,22 @@ def test_prober_names_a_deleted_certificate(tmp_path: Path) -> None:
     files[1].unlink()
     with pytest.raises(ConfigError, match=r"etcd\.crt.* cannot be used: No such file"):
         etcd_context(*files)
+
+
+def test_config_check_loads_custom_artifact_sources(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    credentials(tmp_path)
+    (tmp_path / "pawl.yaml").write_text(CONFIG + 'artifacts: {sources: ["absent:Source"]}')
+    with pytest.raises(SystemExit):
+        main(["config", "check", "--config", str(tmp_path / "pawl.yaml")])
+    assert "cannot load `absent:Source`" in "".join(capsys.readouterr())
+
+
+def test_changelog_reads_the_cluster_of_the_default_configuration(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "pawl.yaml").write_text(CONFIG)
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(ConfigError, match="no file at"):
+        _load_facts(None, None, (), "1.37")

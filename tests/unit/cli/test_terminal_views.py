@@ -85,6 +85,7 @@ def test_live_view_fits_the_terminal_when_many_steps_are_active() -> None:
     assert [line.split()[1] for line in active] == [s.id for s in PLAN.steps[:10]]
     assert more.strip() == "and 20 more in progress"
     assert "1/3 nodes" in progress_bar
+    assert "Preflight: " in progress_bar
 
 
 def test_live_view_leaves_a_line_for_each_ended_step_except_staging() -> None:

@@ -41,7 +41,8 @@ def changelog(
         Path | None,
         Parameter(
             name=["--config", "-c"],
-            help="Check the notes against the live cluster in this pawl.yaml.",
+            help="Check the notes against the live cluster in this pawl.yaml (default without "
+            "--state and --manifests: $PAWL_CONFIG or ./pawl.yaml).",
         ),
     ] = None,
     manifests: Annotated[
@@ -126,7 +127,10 @@ def _load_facts(
     from pawl.check.adapters.manifests.api_usage import uses
     from pawl.check.changelog.facts import Facts
     from pawl.cli.facts import load_facts
+    from pawl.core.adapters.config.find import find_config_if_any, is_demo_config
 
+    if not (state or config or manifests) and (found := find_config_if_any(None)):
+        config = None if is_demo_config(found) else found
     observed = load_facts(state, config)
     objects, not_read = uses(manifests, target) if manifests else (None, ())
     return Facts(observed.state, objects, observed.in_use, observed.api, not_read)

@@ -12,8 +12,10 @@ from pawl.cli.command_list import add_subcommands
 from pawl.cli.options import SWITCH, ConfigFile
 from pawl.core.adapters.config import find_config, load_config
 from pawl.core.adapters.config.schema import json_schema
+from pawl.core.adapters.user_classes import load_class
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.plural import counted
+from pawl.core.model.settings.artifacts import SOURCES
 
 app = App(name="config", help="Validate pawl.yaml, or print its schema.")
 add_subcommands(app)
@@ -38,6 +40,8 @@ async def check(*, hosts: Annotated[bool, SWITCH] = False, config: ConfigFile = 
     """
     path = find_config(config)
     loaded = load_config(path)
+    for name in sorted(set(loaded.artifacts.sources) - set(SOURCES)):
+        load_class("artifacts.sources", name)
     groups = counted(len(loaded.groups), "machine group")
     if not loaded.hosts:
         print(f"{path}: valid; cluster {loaded.cluster}, no hosts, {groups}")

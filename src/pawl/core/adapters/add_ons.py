@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -12,16 +13,20 @@ import msgspec
 
 from pawl.core.adapters.files import write_atomic
 from pawl.core.adapters.kube import helm
-from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.helm_add_ons import read_release
-from pawl.core.adapters.kube.objects import WorkloadObject
-from pawl.core.adapters.kube.paths import object_path
+from pawl.core.adapters.kube.objects import PodImages, WorkloadObject
+from pawl.core.adapters.kube.paths import namespaced_path, object_path
+from pawl.core.adapters.kube.pods import workload_of
 from pawl.core.adapters.kube.reader import WORKLOAD_KINDS
 from pawl.core.adapters.kube.rollouts import as_add_on
 from pawl.core.adapters.packs import commands
 from pawl.core.model.errors import StepFailed, Temporary
+from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.facts.workloads import AddOn, Images
 from pawl.core.model.json_input import decode_json
+from pawl.core.model.kube.api_common import MetaPart
+from pawl.core.model.kube.api_pods import PodStatusPart
 from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.add_ons import AddOnConfig, with_version
@@ -36,6 +41,12 @@ class _SearchResult(msgspec.Struct):
     name: str
     version: str
     app_version: str = ""
+
+
+class _Pod(msgspec.Struct):
+    metadata: MetaPart
+    spec: PodImages
+    status: PodStatusPart
 
 
 class LiveAddOns:
@@ -86,6 +97,33 @@ class LiveAddOns:
         }
         if not await self._client.done("PATCH", path, body, 409, patch=True):
             raise Temporary(f"{workload} has changed since it was read.", delay=1.0)
+
+    async def proxy_pods(self) -> dict[str, str | None]:
+        owner = await self._client.get(object_path(*KUBE_PROXY.split("/")), WorkloadObject)
+        meta, status = owner.metadata, owner.status
+        generation = (meta.annotations or {}).get("deprecated.daemonset.template.generation")
+        required = status.desired_scheduled - 1
+        if status.observed_generation < meta.generation or status.number_available < required:
+            return {}
+        path, query = namespaced_path("kube-system", "Pod"), {"labelSelector": "k8s-app=kube-proxy"}
+        pods: dict[str, str | None] = {}
+        available = status.number_available
+        for pod in await self._client.list_all(path, _Pod, query):
+            if not pod.status.ready or workload_of(pod.metadata) != KUBE_PROXY:
+                continue
+            if pod.metadata.deleted:  # The controller still counts this pod as available.
+                available -= 1
+                continue
+            # A rollback keeps pods of an earlier generation, and a webhook can rewrite images.
+            is_new = (pod.metadata.labels or {}).get("pod-template-generation") == generation
+            is_new |= pod.spec.containers == owner.spec.template.spec.containers
+            pods[pod.spec.node_name] = None if is_new else pod.metadata.name
+        return pods if min(available, len(pods)) >= required else {}
+
+    async def delete_proxy_pods(self, names: list[str]) -> None:
+        for name in names:
+            with suppress(KubeRefused):
+                await self._client.done("DELETE", object_path("kube-system", "Pod", name), None)
 
     async def install(self, add_on: AddOnConfig, version: str, *, dry_run: bool = False) -> None:
         argv = with_version(add_on.command, version)

@@ -119,13 +119,3 @@ def remove_tree(path: Path) -> None:
         with contextlib.suppress(OSError):
             os.chmod(directory, 0o700)
     shutil.rmtree(path, ignore_errors=True)
-
-
-def size_of_tree(path: Path) -> int:
-    """Return the total size in bytes of the files below `path`, ignoring any that disappear."""
-    total = 0
-    for directory, _, names in os.walk(path):
-        for name in names:
-            with contextlib.suppress(OSError):
-                total += os.lstat(os.path.join(directory, name)).st_size
-    return total

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from pawl.core.model import rehearsal
 from pawl.core.model.actions.groups import LASTING_MILESTONES
+from pawl.core.model.effect_descriptions import describe_effect
 from pawl.core.model.events import (
     Aborted,
     AnyEvent,
@@ -48,7 +49,6 @@ from pawl.core.model.run_state import (
     UNHEALTHY_STORAGE,
     WAITING,
     Activity,
-    Effect,
     MetricCheckState,
     RunState,
     StepState,
@@ -168,19 +168,11 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
                 interrupted=tuple(s for s in view.interrupted if s != event.step),
             )
             return _with(view, step)
-        case EffectIntended():
-            effect = Effect(step=event.step, effect=event.effect, target=event.target)
-            drained = view.drained
-            if event.effect == "drain-balancer":
-                drained = tuple(dict.fromkeys((*drained, event.target)))
-            return replace(view, unfinished=(*view.unfinished, effect), drained=drained)
+        case EffectIntended(effect="drain-balancer"):
+            return replace(view, drained=tuple(dict.fromkeys((*view.drained, event.target))))
         case EffectDone():
-            effect = Effect(step=event.step, effect=event.effect, target=event.target)
-            drained = view.drained
             if event.effect in ("enable-balancer", "remove-from-balancer"):
-                drained = tuple(h for h in drained if h != event.target)
-            unfinished = tuple(e for e in view.unfinished if e != effect)
-            view = replace(view, unfinished=unfinished, drained=drained)
+                return replace(view, drained=tuple(h for h in view.drained if h != event.target))
             if event.effect not in MOVES:
                 return view
             step = view.step(event.step)
@@ -193,13 +185,7 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
             recovered = event.step == view.unhealthy_step
             return replace(view, waiting_since=None) if recovered else view
         case StepDone():
-            view = replace(
-                view,
-                ends=view.ends + 1,
-                unfinished=tuple(e for e in view.unfinished if e.step != event.step),
-                waiting="",
-                waiting_since=None,
-            )
+            view = replace(view, ends=view.ends + 1, waiting="", waiting_since=None)
             step = replace(
                 view.step(event.step),
                 running=False,
@@ -297,7 +283,7 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
             return replace(view, network_baseline=event.results)
         case Rehearsed():
             return _with_rehearsal(view, event.result)
-        case Detail() | PlanAuthor():
+        case Detail() | EffectIntended() | PlanAuthor():
             return view
         case _:
             assert_never(event)
@@ -329,9 +315,9 @@ def _activities(view: RunState, event: AnyEvent) -> dict[str, Activity]:
         case Waiting():
             description = event.why
         case EffectIntended() if event.effect not in MOVES:
-            description = f"{event.effect} {event.target}"
+            description = describe_effect(event.effect, event.target)
         case EffectDone() if event.effect not in MOVES:
-            description = f"checking the result of {event.effect} {event.target}"
+            description = f"finished {describe_effect(event.effect, event.target)}"
         case StepStarted():
             description = event.why or STARTING
         case _:

@@ -38,15 +38,6 @@ APPLICATION_HEALTH = "application-health"
 the regression."""
 
 
-class Effect(msgspec.Struct, frozen=True, kw_only=True):
-    """A change that the journal records as started but not as finished, so it may or may not have
-    been made."""
-
-    step: str
-    effect: str
-    target: str
-
-
 class Activity(msgspec.Struct, frozen=True, kw_only=True):
     """A description of what a step is currently doing or waiting for, and the Unix
     time at which that activity began."""
@@ -168,7 +159,6 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     """The ID of the step that cannot start because the cluster is unhealthy."""
     activities: dict[str, Activity] = {}
     """The current activity of each running or waiting step, by step ID."""
-    unfinished: tuple[Effect, ...] = ()
     drained: tuple[str, ...] = ()
     """The hosts that the run removed, or began to remove, from the load balancer and has not
     re-added."""

@@ -6,12 +6,15 @@ in pawl.yaml are upgraded at the start of the plan, after the last node, or in e
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection
 from itertools import pairwise
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from pawl.core.model.actions import InstallAddOn, SetAddOnImages, Soak, UpgradeAddOns
+from pawl.core.model.actions.add_ons import ProxyLimits
 from pawl.core.model.facts.add_ons import (
     KUBE_PROXY,
     KUBEADM_ADD_ONS,
@@ -20,14 +23,14 @@ from pawl.core.model.facts.add_ons import (
     workers,
     workloads_of,
 )
+from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL
 from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.add_ons import AddOnConfig, with_version
+from pawl.core.model.settings.policy import resolve_node_count
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning.draft import Draft
 from pawl.core.preflight import coredns
-from pawl.core.preflight.add_ons import (
-    Schedule,
-)
+from pawl.core.preflight.add_ons import Schedule
 from pawl.core.release_data.add_on_path import When
 
 _ROLLING_UPDATE_RISK = "A rolling update replaces the add-on's pods on all nodes."
@@ -56,12 +59,22 @@ def plan_kubeadm_add_ons(draft: Draft, target: Version, *, nodes_change: bool) -
         host = min(a.host for a in draft.state.api_servers)
         draft.add(
             f"add-ons/{target}/kubeadm",
-            UpgradeAddOns(host=host, target=str(target), old=old),
+            UpgradeAddOns(host=host, target=str(target), old=old, limits=_limits(draft, old)),
             why=f"Upgrades {' and '.join(map(name_of, old))} with kubeadm, now that all API "
             "servers are upgraded.",
             risk="Rolling updates replace the add-ons' pods on all nodes.",
             disruption=_disruption(draft, old),
         )
+
+
+def _limits(draft: Draft, workloads: Collection[str]) -> ProxyLimits:
+    if KUBE_PROXY not in workloads or draft.target.confirm_nodes:
+        return UNSET
+    limits = {
+        pool: resolve_node_count(draft.config.policy.limits.for_pool(pool, "max_unavailable"), size)
+        for pool, size in sorted(Counter(map(draft.state.pool_of, draft.state.nodes)).items())
+    }
+    return {pool: n for pool, n in limits.items() if n > 1 and pool != CONTROL_PLANE_POOL} or UNSET
 
 
 def _disruption(draft: Draft, workloads: Collection[str]) -> str:
@@ -83,7 +96,7 @@ def roll_back_kubeadm_add_ons(draft: Draft, action: UpgradeAddOns) -> None:
     for workload, images in action.changed(draft.state).items():
         draft.add(
             f"add-ons/{action.target}/images/{name_of(workload)}",
-            SetAddOnImages(workload=workload, images=images),
+            SetAddOnImages(workload=workload, images=images, limits=_limits(draft, (workload,))),
             why=f"Reverts the add-on's images to {', '.join(image for _, image in images)}.",
             risk=_ROLLING_UPDATE_RISK,
             disruption=_disruption(draft, (workload,)),

@@ -31,7 +31,6 @@ from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.similar_findings import merge_similar
 from pawl.core.model.text import single_line
-from pawl.core.planning.api_server_stops import API_SERVER
 from pawl.core.release_data.rows import minor_sort_key
 from pawl.core.scheduling import predict
 
@@ -129,8 +128,6 @@ def summary(plan: Plan) -> list[str]:
     lines = [title(plan), f"{duration(plan)}."]
     if plan.restarts:
         lines.append(f"Maximum static pod restarts per control plane node: {restart_counts(plan)}.")
-        if plan.restarts.get(API_SERVER):
-            lines.append("A leading controller also restarts whenever its local API server does.")
     hosts_by_settings: dict[str, list[str]] = {}
     for host, settings in sorted(plan.graceful_stops.items()):
         hosts_by_settings.setdefault(str(settings), []).append(host)

@@ -12,7 +12,7 @@ from pawl.core.model.actions import NodeAction, UpgradeNode
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import ApiClients, Plan, Step
 from pawl.core.model.settings.config import Config
-from pawl.core.preflight import quorum
+from pawl.core.preflight import quorum, skew
 
 RESTART_SECONDS = 25.0
 """The predicted API downtime for one restart of the only API server or etcd member. With kubeadm,
@@ -37,13 +37,11 @@ def count_pod_restarts(steps: Iterable[Step], state: ClusterState) -> dict[str, 
                 pods = action.restarted_pods if isinstance(action, UpgradeNode) else ()
                 stops.update((host.name, c) for c in (*action.maintenance.components, *pods))
                 continue
-            for installed in host.installed:
-                if (
-                    installed.pod
-                    and installed.up
-                    and not worst.installed(host.name, installed.component).up
-                ):
-                    stops[host.name, installed.component] += 1
+            running = {i.component for i in host.installed if i.pod and i.up}
+            stopped = {name for name in running if not worst.installed(host.name, name).up}
+            if "kube-apiserver" in stopped:  # Any controller may be the leader at that time.
+                stopped |= running.intersection(skew.dependent_controllers(host.name, state))
+            stops.update((host.name, name) for name in stopped)
         state = step.action.after(state)
     most: dict[str, int] = {}
     for (_, component), times in sorted(stops.items(), key=lambda s: s[0][1]):

@@ -18,6 +18,15 @@ class AddOns(Protocol):
         """Set the container images of the workload, which makes its controller replace the pods."""
         ...
 
+    async def proxy_pods(self) -> dict[str, str | None]:
+        """Map each node with a Ready kube-proxy pod to the pod's name, or to None if the pod is up
+        to date. The result is empty if several pods are unavailable, or if that is unknown."""
+        ...
+
+    async def delete_proxy_pods(self, names: list[str]) -> None:
+        """Delete kube-proxy pods. Pods whose deletion is refused are left to the rolling update."""
+        ...
+
     async def install(self, add_on: AddOnConfig, version: str, *, dry_run: bool = False) -> None:
         """Run the add-on's configured install command. Raises `StepFailed` on a nonzero exit
         code."""

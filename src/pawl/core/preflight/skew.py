@@ -24,8 +24,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from pawl.core.model.actions.controllers import CONTROLLERS
-from pawl.core.model.endpoints import host_and_port
+from pawl.core.model.actions.controllers import CONTROLLERS, CORE_CONTROLLERS
+from pawl.core.model.endpoints import LOOPBACK, host_and_port
 from pawl.core.model.facts.cluster import ClusterState, Controller
 from pawl.core.model.facts.effective_version import (
     effective_api_server_minor,
@@ -75,6 +75,18 @@ def uses_local_api_server(host: str, component: str, state: ClusterState) -> boo
     if facts.component("kube-apiserver").pod and port != server_port:
         return False
     return endpoint != "" and endpoint in (facts.address, name)
+
+
+def dependent_controllers(host: str, state: ClusterState) -> list[str]:
+    """Return the controllers that may have no API server other than the one on their own host."""
+    urls = found.api_server_urls if (found := state.host(host)) else {}
+    return [
+        name
+        for name in CORE_CONTROLLERS
+        if len(state.api_servers) == 1
+        or host_and_port(urls.get(name, ""))[0] in LOOPBACK
+        or uses_local_api_server(host, name, state)
+    ]
 
 
 def _local_api_ranges(state: ClusterState) -> dict[tuple[str, str], tuple[Minor, Minor] | None]:

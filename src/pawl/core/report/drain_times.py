@@ -16,9 +16,8 @@ def summarize_drains(drains: Iterable[DrainTimes]) -> str:
         return ""
     seconds = sum(r.seconds for r in rows)
     return (
-        f"{counted(len(rows), 'node', 'were')} drained of "
-        f"{counted(sum(r.moved for r in rows), 'pod')} "
-        f"in {format_duration(seconds)} of total drain time. "
+        f"Drains moved {counted(sum(r.moved for r in rows), 'pod')} in a total of "
+        f"{format_duration(seconds)}. "
         f"At most {counted(max(r.peak for r in rows), 'pod', 'were')} starting at once "
         f"(limit: {rows[0].cap})."
     )

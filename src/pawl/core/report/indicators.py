@@ -204,7 +204,7 @@ def _failed_requests(probe: ProbeStats, label: str) -> Indicator:
         )
     during = f" during {probe.lost_seconds} s" if failed else ""
     if probe.announced_failures:
-        during += f", plus {probe.announced_failures:,} during announced downtime"
+        during += f" (excluding {probe.announced_failures:,} that failed in announced downtime)"
     result = _indicator(
         name,
         f"{value}{during}; {probe.retried:,} retried",

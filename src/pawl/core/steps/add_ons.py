@@ -17,7 +17,7 @@ from pawl.core.model.plural import abbreviate
 from pawl.core.model.redaction import seal_command
 from pawl.core.model.settings.add_ons import HELM_RELEASE, AddOnConfig
 from pawl.core.model.similar_findings import describe_unread
-from pawl.core.steps import component, staging
+from pawl.core.steps import component, proxy_rollout, staging
 from pawl.core.steps.executors import performs
 from pawl.core.steps.pod_network import require_pod_network
 
@@ -48,7 +48,9 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
         target, conditions = f"{host} {name} {version}", [partial(_is_managed, ctx, workload)]
         async with gate.destructive(ctx, "kubeadm-upgrade", target, conditions) as permit:
             await kubeadm.upgrade(host, name, release, permit.epoch)
-    note = "".join([await _wait_for_rollout(ctx, workload) for workload in reversed(managed)])
+    note = "".join(
+        [await _wait_for_rollout(ctx, w, action.limits or {}) for w in reversed(managed)]
+    )
     if not managed:
         return "this cluster no longer has a kube-proxy or CoreDNS that kubeadm manages."
     await require_pod_network(ctx)
@@ -61,7 +63,7 @@ async def set_add_on_images(action: SetAddOnImages, ctx: Context) -> str:
     if (await _read(ctx, workload)).images != action.images:
         async with gate.destructive(ctx, "set-images", workload, (), on_host=False):
             await ctx.ports.add_ons.set_images(workload, action.images)
-    await _wait_for_rollout(ctx, workload)
+    await _wait_for_rollout(ctx, workload, action.limits or {})
     return f"{name_of(workload)} runs {', '.join(image for _, image in action.images)} everywhere."
 
 
@@ -248,17 +250,22 @@ async def _read(ctx: Context, workload: str) -> AddOn:
     return found
 
 
-async def _wait_for_rollout(ctx: Context, workload: str) -> str:
+async def _wait_for_rollout(
+    ctx: Context, workload: str, limits: dict[str, int] | None = None
+) -> str:
     """Wait until the workload's rollout is complete on all nodes but the skipped ones.
 
     Returns a note if such nodes stall the rollout of kube-proxy, which the version skew policy
     allows to stay behind. Otherwise raises `StepFailed` if no new pod becomes available for
-    `timeouts.daemonsets_ready` seconds.
+    `timeouts.daemonsets_ready` seconds. `limits` is the concurrency of kube-proxy in each pool.
     """
+    attempted: dict[str, set[str]] = {}
 
     async def blocker() -> str | None:
         ctx.safe_point()
         add_on = await _read(ctx, workload)
+        if limits and workload == KUBE_PROXY and add_on.outdated:
+            await proxy_rollout.replace_batch(ctx, limits, attempted)
         return None if add_on.is_rolled_out(len(ctx.exclusion().dead_nodes)) else add_on.rolling
 
     every = INSTANCE_POLL_SECONDS if workload.split("/")[1] == HELM_RELEASE else POLL_SECONDS

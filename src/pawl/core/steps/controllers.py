@@ -17,7 +17,7 @@ from pawl.core.drain.execution.node_markers import observe_nodes
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
 from pawl.core.model.actions import UpgradeController, UpgradeKubeProxy
-from pawl.core.model.endpoints import LOOPBACK, host_and_port
+from pawl.core.model.actions.controllers import CORE_CONTROLLERS
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import ClusterState
@@ -27,7 +27,6 @@ from pawl.core.steps import component
 from pawl.core.steps.executors import performs
 from pawl.core.steps.reachability import wait_for_host
 
-CORE_CONTROLLERS = ("kube-controller-manager", "kube-scheduler")
 CONTROLLER_SECONDS = 60.0
 LEADER_ELECTION_SECONDS = 60.0
 """The timeout for a standby controller to become the leader. A leader election Lease that is not
@@ -114,24 +113,13 @@ async def stop_leaders(ctx: Context, host: str) -> None:
         installed = ctx.state.installed(host, name)
         if installed.up:
             holder = await ctx.ports.holders.holder(name)
-            if holder and not belongs_to(holder, *names_of(host, ctx.state.hosts, ctx.state.nodes)):
+            if holder and not _is_on_host(holder, host, ctx.state):
                 return
             await component.stop_unchanged(ctx, host, installed)
         if installed.up or installed.stopped_by_pawl:
             await release_lease(ctx, name, host)
 
-    await gather(stop_leader, (n for n in CORE_CONTROLLERS if _needs_server(n, host, ctx.state)))
-
-
-def _needs_server(name: str, host: str, state: ClusterState) -> bool:
-    """Return whether a controller may have no API server other than the one on its own host."""
-    found = state.host(host)
-    url = found.api_server_urls.get(name, "") if found else ""
-    return (
-        len(state.api_servers) == 1
-        or host_and_port(url)[0] in LOOPBACK
-        or skew.uses_local_api_server(host, name, state)
-    )
+    await gather(stop_leader, skew.dependent_controllers(host, ctx.state))
 
 
 async def start_stopped(ctx: Context, host: str) -> None:
@@ -141,18 +129,20 @@ async def start_stopped(ctx: Context, host: str) -> None:
     if not stopped:
         return
 
-    def unready_reason(state: ClusterState) -> str | None:
-        server = state.api_server(host)
-        return None if server and server.ready else f"API server {host} is not ready yet."
-
     async def start(name: str) -> None:
         version = ctx.state.installed(host, name).selected_version
         await component.start(ctx, host, name)
         unhealthy_reason = partial(_controller_unhealthy_reason, name, host, version)
         await ctx.until(unhealthy_reason, host, seconds=CONTROLLER_SECONDS, parts=HOSTS_ONLY)
 
+    unready_reason = partial(server_unready_reason, host)
     await ctx.until(unready_reason, seconds=ctx.timeouts.apiserver_ready, parts=frozenset({"api"}))
     await gather(start, stopped)
+
+
+def server_unready_reason(host: str, state: ClusterState) -> str | None:
+    server = state.api_server(host)
+    return None if server and server.ready else f"API server {host} is not ready yet."
 
 
 async def release_lease(ctx: Context, name: str, host: str) -> str | None:
@@ -164,13 +154,16 @@ async def release_lease(ctx: Context, name: str, host: str) -> str | None:
         exist or belongs to another host.
     """
     holder = await ctx.ports.holders.holder(name)
-    names = names_of(host, ctx.state.hosts, ctx.state.nodes)
-    if holder is None or (holder and not belongs_to(holder, *names)):
+    if holder is None or (holder and not _is_on_host(holder, host, ctx.state)):
         return None
     if holder:
         async with ctx.effect("free-lease", f"{name} of {host}", on_host=False):
             await ctx.ports.holders.free(name, holder)
     return holder
+
+
+def _is_on_host(holder: str, host: str, state: ClusterState) -> bool:
+    return belongs_to(holder, *names_of(host, state.hosts, state.nodes))
 
 
 async def _wait_for_leader(ctx: Context, name: str, host: str, former_leader: str) -> None:

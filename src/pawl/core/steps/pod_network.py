@@ -57,8 +57,8 @@ async def take_baseline(ctx: Context) -> str:
     return "".join(f" {gap}" for gap in describe_gaps(results))
 
 
-async def require_pod_network(ctx: Context, node: str = "") -> None:
-    """Test the pod network from one node, or by default from a sample of all nodes.
+async def require_pod_network(ctx: Context, node: str = "", among: Sequence[str] = ()) -> None:
+    """Test the pod network from one node, or from a sample of `among` (default: all nodes).
 
     A single node is cordoned when it fails, and the caller uncordons it.
 
@@ -76,7 +76,7 @@ async def require_pod_network(ctx: Context, node: str = "") -> None:
         is_retry, is_last = bool(results), ctx.now() >= deadline
         if not node:
             await observe_nodes(ctx)
-        nodes = [node] if node else _sample(ctx)
+        nodes = [node] if node else _sample(ctx, among)
         failing = {name for causes in failures.values() for name in causes}
         pending = [n for n in nodes if n in failing or n not in results or results[n].not_run]
         results |= {r.node: r for r in await _test(ctx, pending, new_service=not node)}
@@ -140,9 +140,9 @@ async def _is_blocked_elsewhere(ctx: Context, node: str) -> bool:
     return bool(results) and all(r.not_run for r in results)
 
 
-def _sample(ctx: Context) -> list[str]:
+def _sample(ctx: Context, among: Sequence[str] = ()) -> list[str]:
     """Return up to `MAX_NODES` Ready nodes, spread evenly over the zones and node names."""
-    nodes = ctx.exclusion().apply(ctx.state).nodes
+    nodes = [n for n in ctx.exclusion().apply(ctx.state).nodes if not among or n.name in among]
     usable = sorted((n.zone, n.name) for n in nodes if n.ready and not n.unmanaged_kind)
     return [name for _, name in usable[:: math.ceil(len(usable) / MAX_NODES) or 1]]
 

@@ -212,9 +212,8 @@ def unhealthy_reason(host: str, pods: Collection[str], state: ClusterState) -> s
             if reason := etcd_health.unhealthy_reason(host, state):
                 return reason
         elif name == api_server.COMPONENT:
-            server = state.api_server(host)
-            if not (server and server.ready):
-                return f"API server {host} is not ready yet."
+            if reason := controllers.server_unready_reason(host, state):
+                return reason
         elif not ((controller := state.controller(name, host)) and controller.healthy):
             return f"{name} on {host} is not healthy yet."
     return None

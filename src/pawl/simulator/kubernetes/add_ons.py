@@ -5,9 +5,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from pawl.core.model.errors import StepFailed
-from pawl.core.model.facts.add_ons import at_release
+from pawl.core.model.facts.add_ons import KUBE_PROXY, at_release
 from pawl.core.model.facts.workloads import AddOn, Images
 from pawl.core.model.settings.add_ons import AddOnConfig
+from pawl.simulator.kubernetes.rollout import SECONDS_PER_POD
 from pawl.simulator.process import SimPort
 
 COMMAND_SECONDS = 3.0
@@ -24,6 +25,22 @@ class SimAddOns(SimPort):
         world = await self._call_api()
         if world.add_ons[workload].roll(images, world.now, len(world.nodes)):
             world.changed("set-images", workload)
+
+    async def proxy_pods(self) -> dict[str, str | None]:
+        world = await self._call_api()
+        proxy = world.add_ons[KUBE_PROXY]
+        if world.observe_add_on(proxy).unready or world.now < max([0.0, *proxy.deleted.values()]):
+            return {}
+        old = proxy.old_nodes(world.now, list(world.nodes))
+        return {node: node if node in old else None for node in world.nodes}
+
+    async def delete_proxy_pods(self, names: list[str]) -> None:
+        world = await self._call_api()
+        proxy, available_at = world.add_ons[KUBE_PROXY], world.now + SECONDS_PER_POD
+        left = set(proxy.old_nodes(world.now, list(world.nodes))) - set(names)
+        proxy.deleted |= dict.fromkeys(names, available_at)
+        proxy.complete_at = available_at + SECONDS_PER_POD * len(left)  # The controller waits.
+        world.changed("replace-proxies", " ".join(names))
 
     async def install(self, add_on: AddOnConfig, version: str, *, dry_run: bool = False) -> None:
         if add_on.release:

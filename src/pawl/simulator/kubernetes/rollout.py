@@ -32,13 +32,20 @@ class SimAddOn:
     """The `kubeVersion` of each chart version that has one."""
     max_unavailable: int = 1
     """The number of dead nodes that stall a DaemonSet's rollout."""
+    deleted: dict[str, float] = field(default_factory=dict)
+    """The nodes whose pods pawl has deleted, and the time at which each new pod is available."""
+
+    def old_nodes(self, now: float, nodes: list[str]) -> list[str]:
+        """Return the nodes whose pods neither the controller nor pawl has begun to replace."""
+        queue = [node for node in nodes if node not in self.deleted]
+        return queue[len(queue) + 1 - self.observe(now, len(queue)).outdated :]
 
     def roll(self, images: Images, now: float, batches: int) -> bool:
         """Start a simulated rolling update of the add-on that replaces `batches` pods one after
         another. Returns False if the images are unchanged."""
         if images == self.images:
             return False
-        self.images = images
+        self.images, self.deleted = images, {}
         broken = version_of(images[0][1]) in self.broken
         self.complete_at = inf if broken else now + SECONDS_PER_POD * self._pods(batches)
         return True

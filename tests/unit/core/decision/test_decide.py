@@ -12,8 +12,6 @@ from pawl.core.model.events import (
     Aborted,
     AnyEvent,
     Approved,
-    EffectDone,
-    EffectIntended,
     Paused,
     Resumed,
     RunStarted,
@@ -334,14 +332,6 @@ def test_run_is_done_after_the_final_verification() -> None:
 
 
 # -- folding events into the run state --
-
-
-def test_unfinished_effects_are_tracked() -> None:
-    intended = EffectIntended(at=NOW, run="r", step=FIRST, effect="stop", target="etcd-2")
-    ended = EffectDone(at=NOW, run="r", step=FIRST, effect="stop", target="etcd-2")
-    assert [e.effect for e in fold([intended]).unfinished] == ["stop"]
-    assert fold([intended, ended]).unfinished == ()
-    assert fold([intended, *done(FIRST)]).unfinished == ()
 
 
 def test_new_process_finds_interrupted_steps() -> None:

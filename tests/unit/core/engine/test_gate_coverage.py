@@ -44,8 +44,8 @@ PORTS = {
     "hooks": (hooks.Hooks, "run", ""),
     "add_ons": (
         add_ons.AddOns,
-        "install roll_back set_images unlock",
-        "read charts chart_metadata",
+        "install roll_back set_images unlock delete_proxy_pods",
+        "read charts chart_metadata proxy_pods",
     ),
     "kubeadm": (hosts.Kubeadm, "upgrade renew", "list_images pull_image restore_cri_socket"),
     "driver": (
@@ -95,5 +95,6 @@ def test_every_gated_action_is_swept_and_documented() -> None:
     code = "".join(p.read_text(encoding="utf-8") for p in SOURCES)
     names = set(re.findall(r'gate\.destructive\(\s*ctx,\s*"([\w-]+)"', code))
     page = (ROOT / "docs/explanation/safety.md").read_text(encoding="utf-8")
-    assert names == {*CHANGES, "stop-member", "cancel-launch"}  # No healthy run has these.
+    # No healthy run of a small cluster has the last three, which have their own tests.
+    assert names == {*CHANGES, "stop-member", "cancel-launch", "replace-proxies"}
     assert names == set(re.findall(r"^\| [^|]+\(`([\w-]+)`\) \|", page, re.MULTILINE))

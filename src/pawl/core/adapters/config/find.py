@@ -23,7 +23,7 @@ def find_config(given: Path | str | None) -> Path:
     if path.is_dir():
         raise ConfigError(str(path), ["is a directory; specify the configuration file"])
     if path.exists():
-        if not given and path.resolve() != DEFAULT.resolve() and _is_demo_config(DEFAULT):
+        if not given and path.resolve() != DEFAULT.resolve() and is_demo_config(DEFAULT):
             problem = (
                 f"selects {path}, but the current directory contains a simulated cluster. Run "
                 f"`unset {VARIABLE}` to use the simulated cluster, or pass --config FILE"
@@ -49,7 +49,7 @@ def find_config(given: Path | str | None) -> Path:
     raise ConfigError(str(path), [f"no such file{hint}"])
 
 
-def _is_demo_config(path: Path) -> bool:
+def is_demo_config(path: Path) -> bool:
     try:
         return path.is_file() and path.read_bytes().startswith(DEMO_HEADER.encode())
     except OSError:

@@ -116,6 +116,7 @@ class ContainerImage(ApiStruct, frozen=True, kw_only=True):
 
 
 class PodImages(ApiStruct, frozen=True, kw_only=True):
+    node_name: str = ""
     containers: tuple[ContainerImage, ...] | None = None
 
 
@@ -144,6 +145,7 @@ class WorkloadStatus(ApiStruct, frozen=True, kw_only=True):
     desired_scheduled: int = field(name="desiredNumberScheduled", default=0)
     updated_scheduled: int = field(name="updatedNumberScheduled", default=0)
     number_ready: int = 0
+    number_available: int = 0
 
 
 class WorkloadObject(ApiStruct, frozen=True, kw_only=True):

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from collections import Counter
+from typing import Annotated, Literal
 
-from msgspec import field
+from msgspec import UNSET, Meta, UnsetType, field
 from msgspec.structs import replace
 
 from pawl.core.model.actions.action import Action
@@ -16,13 +17,19 @@ from pawl.core.model.version import Version
 
 SECONDS_PER_POD = 12.0
 """The time to replace one pod: kube-proxy's minReadySeconds plus its startup."""
+ProxyLimits = dict[str, Annotated[int, Meta(ge=2)]] | UnsetType
+"""The number of kube-proxy pods that are replaced at once, for each pool that allows several."""
 
 
-def _rollout_seconds(workload: str, state: ClusterState) -> float:
-    """Estimate the seconds of a rolling update. A DaemonSet is updated one node at a time."""
+def _rollout_seconds(workload: str, state: ClusterState, limits: ProxyLimits = UNSET) -> float:
+    """Estimate the seconds of a rolling update. A DaemonSet is updated one node at a time, except
+    in the pools in `limits`, whose batches double after a canary."""
     found = state.add_on(workload)
     names = found.helm.workloads if found and found.helm else (workload,)
-    return SECONDS_PER_POD * (len(state.nodes) if any("/DaemonSet/" in n for n in names) else 1)
+    sizes = Counter(map(state.pool_of, state.nodes))
+    batches = [sizes.pop(pool, 0) // n + n.bit_length() for pool, n in (limits or {}).items()]
+    rounds = sizes.total() + max(batches, default=0)
+    return SECONDS_PER_POD * (rounds if any("/DaemonSet/" in n for n in names) else 1)
 
 
 class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
@@ -38,6 +45,7 @@ class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
     host: Name
     target: VersionText
     old: dict[WorkloadName, Images]
+    limits: ProxyLimits = UNSET
 
     @property
     def affected_hosts(self) -> tuple[str, ...]:
@@ -63,10 +71,11 @@ class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
         }
 
     def rollout_seconds(self, state: ClusterState) -> float:
-        """Estimate the seconds that the kube-proxy rollout takes. It updates all control plane
-        nodes at once, and then one worker at a time."""
-        others = len(add_ons.workers(state))
-        return SECONDS_PER_POD * (1 + (others if add_ons.KUBE_PROXY in self.old else 0))
+        """Estimate the rollout's seconds. All control plane nodes get kube-proxy at once."""
+        if add_ons.KUBE_PROXY not in self.old:
+            return SECONDS_PER_POD
+        saved = len(state.nodes) - len(add_ons.workers(state)) - 1
+        return _rollout_seconds(add_ons.KUBE_PROXY, state, self.limits) - saved * SECONDS_PER_POD
 
 
 class SetAddOnImages(Action, frozen=True, kw_only=True, tag="set-add-on-images"):
@@ -80,6 +89,7 @@ class SetAddOnImages(Action, frozen=True, kw_only=True, tag="set-add-on-images")
 
     workload: WorkloadName
     images: Images
+    limits: ProxyLimits = UNSET
 
     def is_complete(self, state: ClusterState) -> bool | None:
         """Return None during the rollout, which never ends if a skipped node is not Ready."""
@@ -92,7 +102,7 @@ class SetAddOnImages(Action, frozen=True, kw_only=True, tag="set-add-on-images")
         return add_ons.with_add_on(state, AddOn(workload=self.workload, images=self.images))
 
     def rollout_seconds(self, state: ClusterState) -> float:
-        return _rollout_seconds(self.workload, state)
+        return _rollout_seconds(self.workload, state, self.limits)
 
 
 class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):

@@ -80,12 +80,12 @@ class UpgradeNode(ComponentAction, frozen=True, kw_only=True, tag="upgrade-node"
     def pods_to_stop_first(self, state: ClusterState) -> tuple[str, ...]:
         """Return the static pods that pawl stops in dependency order before upgrading the kubelet.
 
-        The new kubelet would otherwise stop the API server and etcd at once. With a single API
-        server or two etcd members, pawl stops no pod, because that would extend the downtime.
+        The new kubelet would otherwise stop the API server and etcd at once, and no Lease would be
+        released. With a single API server or two stacked members, a stop would extend the downtime.
         """
         pods = self.restarted_pods
-        redundant = len(state.api_servers) > 1 and len(state.voters) != 2
-        return pods if {"kube-apiserver", "etcd"} <= {*pods} and redundant else ()
+        redundant = len(state.api_servers) > 1 and ("etcd" not in pods or len(state.voters) != 2)
+        return pods if "kube-apiserver" in pods and redundant else ()
 
     def runs(self, state: ClusterState) -> str | None:
         node = state.node(self.node)

@@ -387,6 +387,36 @@ async def test_add_ons_are_read_and_their_images_are_updated(
     assert seen[0].rolling == f"{KUBE_PROXY}: its controller has not observed the change yet"
     now = await client.get(f"{apps}/daemonsets/kube-proxy", dict[str, Any])
     assert now["spec"]["template"]["spec"]["containers"][0]["args"] == ["--kept"]
+    await check_proxy_pods(client, add_ons, now)
+
+
+async def check_proxy_pods(client: KubeClient, add_ons: LiveAddOns, proxy: dict[str, Any]) -> None:
+    """Play the controller of a kube-proxy DaemonSet that is in its second generation."""
+    pods = "/api/v1/namespaces/kube-system/pods"
+    owner = {"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "kube-proxy", "controller": True}
+    owner["uid"] = proxy["metadata"]["uid"]
+    current, other = proxy["spec"]["template"]["spec"]["containers"], [{"name": "c", "image": "x"}]
+    cases = {"old": ("1", other), "rewritten": ("2", other), "reverted": ("1", current)}
+    for name, (generation, containers) in cases.items():
+        labels = {"k8s-app": "kube-proxy", "pod-template-generation": generation}
+        meta = {"name": name, "labels": labels, "ownerReferences": [owner]}
+        body = {"metadata": meta, "spec": {"nodeName": name, "containers": containers}}
+        await client.done("POST", pods, body)
+        ready = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+        await client.done("PATCH", f"{pods}/{name}/status", {"status": ready}, patch=True)
+
+    async def read(**status: int) -> dict[str, str | None]:
+        path = "/apis/apps/v1/namespaces/kube-system/daemonsets/kube-proxy/status"
+        await client.done("PATCH", path, {"status": status}, patch=True)
+        return await add_ons.proxy_pods()
+
+    assert await read(desiredNumberScheduled=3, numberAvailable=3, observedGeneration=1) == {}
+    assert await read(numberAvailable=1, observedGeneration=2) == {}
+    assert await read(numberAvailable=2) == {"old": "old", "rewritten": None, "reverted": None}
+    await add_ons.delete_proxy_pods(["absent", "old"])
+    assert await read() == {}  # The status does not reflect the terminating pod.
+    for name in cases:
+        await client.done("DELETE", f"{pods}/{name}", {"gracePeriodSeconds": 0})
 
 
 async def test_kubeadm_config_records_the_running_version(client: KubeClient) -> None:

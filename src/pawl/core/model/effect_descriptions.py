@@ -1,0 +1,66 @@
+"""Describes the changes that the journal records, for the progress display."""
+
+DESCRIPTIONS = {
+    "add-to-balancer": "adding {} to the API load balancer",
+    "always-allow": "allowing the eviction of unhealthy pods in {}",
+    "cancel-downgrade": "canceling the downgrade of {}",
+    "cancel-launch": "canceling the launch of a machine in group {}",
+    "cordon": "cordoning {}",
+    "defragment": "defragmenting etcd on {}",
+    "delete-image-tests": "deleting the image test pods",
+    "delete-network-test": "deleting {}",
+    "delete-node": "deleting the Node {}",
+    "disable-scale-down": "protecting {} from the autoscaler",
+    "drain-balancer": "draining {} from the API load balancer",
+    "enable-balancer": "returning {} to the API load balancer",
+    "enable-downgrade": "enabling the downgrade of etcd to {}",
+    "evict": "evicting pod {}",
+    "exclude-from-load-balancers": "excluding {} from Service load balancers",
+    "free-lease": "releasing the Lease held by {}",
+    "hold-group": "preparing group {} for machine replacement",
+    "include-in-load-balancers": "including {} in Service load balancers",
+    "install-add-on": "installing {}",
+    "kubeadm-upgrade": "running kubeadm on {subject} ({details})",
+    "leave-load-balancers": "draining {} from Service load balancers",
+    "move-leader": "moving etcd leadership from {}",
+    "publish": "publishing the {details} template of group {subject}",
+    "reboot": "rebooting {}",
+    "recover": "recovering {component} on {host}",
+    "remove-from-balancer": "removing {} from the API load balancer",
+    "remove-master-taint": "removing the obsolete master taint from {}",
+    "remove-staged": "deleting the files of {component} {details} on {host}",
+    "renew-certificates": "renewing the certificates on {}",
+    "replace-proxies": "replacing the kube-proxy pods on {}",
+    "restart": "restarting {}",
+    "restore-cri-socket": "restoring the CRI socket setting on {}",
+    "restore-group": "restoring the settings of group {}",
+    "restore-scale-down": "restoring the autoscaler setting of {}",
+    "retire-machine": "terminating machine {}",
+    "return-to-load-balancers": "returning {} to Service load balancers",
+    "revert-always-allow": "restoring the eviction policy of {}",
+    "run-hook": "running the hook {}",
+    "set-flags": "changing the flags of {component} on {host}",
+    "set-images": "reverting the images of {}",
+    "snapshot": "taking an etcd snapshot from {}",
+    "stage": "staging {component} {details} on {host}",
+    "start": "starting {component} on {host}",
+    "stop": "stopping {component} on {host}",
+    "stop-member": "stopping the etcd machine {}",
+    "surge": "scaling group {} machines",
+    "switch": "switching {component} on {host} {details}",
+    "taint": "tainting {}",
+    "test-images": "testing the images of {subject} on {details}",
+    "test-network": "testing the pod network from {}",
+    "test-restore": "testing a restore of the etcd snapshot on {}",
+    "uncordon": "uncordoning {}",
+    "untaint": "removing a taint from {}",
+    "update-kubeadm-config": "recording {} in kubeadm-config",
+}
+
+
+def describe_effect(effect: str, target: str) -> str:
+    """Describe a change. `target` is "SUBJECT DETAILS", and a subject can be "HOST/COMPONENT"."""
+    subject, _, details = target.partition(" ")
+    host, _, component = subject.partition("/")
+    text = DESCRIPTIONS.get(effect, "changing {}")  # Another version may have written the journal.
+    return text.format(target, subject=subject, details=details, host=host, component=component)

@@ -1,0 +1,53 @@
+"""Speed up the rolling update of kube-proxy by deleting its old pods in batches.
+
+The DaemonSet's maxUnavailable stays unchanged, because it ignores pools and zones and would outlast
+a killed process. The controller keeps replacing one pod at a time, which counts against each limit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+
+from pawl.core.engine import gate
+from pawl.core.engine.context import Context
+from pawl.core.model.conditions import HOLDS, Verdict, Violated
+from pawl.core.model.errors import Temporary
+from pawl.core.model.plural import abbreviate
+from pawl.core.steps.pod_network import require_pod_network
+
+
+async def replace_batch(
+    ctx: Context, limits: Mapping[str, int], attempted: dict[str, set[str]]
+) -> None:
+    """Delete the next old pods of each pool in `limits`, once the previous batch is available.
+
+    `attempted` collects the nodes of earlier batches, for each pool whose canaries have passed.
+    """
+
+    async def is_available() -> Verdict:
+        found = await ctx.ports.add_ons.proxy_pods()
+        return HOLDS if found else Violated("several kube-proxy pods are unavailable.")
+
+    pods, batch = await ctx.ports.add_ons.proxy_pods(), dict[str, str]()
+    for pool, limit in limits.items():
+        nodes = [n for n in ctx.state.nodes if n.name in pods and ctx.state.pool_of(n) == pool]
+        new = [n.name for n in nodes if pods[n.name] is None]
+        old = [n for n in nodes if pods[n.name] and n.name not in attempted.get(pool, ())]
+        if len(new) < 2 or not old:  # One new pod may not have reached minReadySeconds yet.
+            continue
+        if pool not in attempted:
+            await require_pod_network(ctx, among=new)
+            attempted[pool] = set()
+            return  # The list of pods is now outdated.
+        zone = min(n.zone for n in old)
+        names = [n.name for n in old if n.zone == zone]
+        batch |= dict.fromkeys(names[: min(len(new), limit) - 1], pool)
+    if not batch:
+        return
+    target = abbreviate(list(batch))
+    with suppress(Temporary):  # The next poll tries again, without repeating kubeadm.
+        async with gate.destructive(ctx, "replace-proxies", target, [is_available], on_host=False):
+            await ctx.ports.add_ons.delete_proxy_pods([pod for n in batch if (pod := pods[n])])
+        for node, pool in batch.items():
+            attempted[pool].add(node)
