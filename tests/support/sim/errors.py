@@ -130,16 +130,22 @@ async def _run_until(
 
 
 async def healthy_effects(
-    cluster: SimCluster, plan: Plan, expected: str = "done"
+    cluster: SimCluster, plan: Plan, expected: str = "done", skip: str = ""
 ) -> AsyncIterator[tuple[Checkpoint, Effect]]:
-    """Yield each effect of a run with the `expected` outcome, and the checkpoint before it."""
+    """Yield each effect of a run with the `expected` outcome, and the checkpoint before it.
+
+    No checkpoint follows a step whose only effect is `skip`.
+    """
     outcome, recorder = "interrupted", EffectRecorder()
     start = await _checkpoint(cluster)
     while outcome != expected:
         cluster = start.restore()
         recorder.effects.clear()
         ended = await _run_until(
-            cluster, plan, lambda step: any(e.step == step for e in recorder.effects), recorder
+            cluster,
+            plan,
+            lambda step: any(e.step == step and e.name != skip for e in recorder.effects),
+            recorder,
         )
         outcome, previous, start = ended.outcome, start, await _checkpoint(cluster)
         assert outcome in (expected, "interrupted"), ended.why

@@ -27,6 +27,7 @@ from pawl.core.model.errors import Fenced, StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Node, Unread
 from pawl.core.model.facts.groups import Group
 from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.report import report
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
@@ -34,6 +35,7 @@ from pawl.simulator.world import Change, World
 from support.sim import errors
 from support.sim.add_ons import CILIUM, with_add_ons
 from support.sim.aws import AwsCluster
+from support.sim.clusters import FAST_POLICY
 from support.sim.group_processes import DELAYS, ProcessCluster
 from support.sim.group_runs import complete, target_for
 from support.sim.groups import grouped
@@ -53,7 +55,15 @@ def _with_expiring_certificate() -> SimCluster:
     return cluster
 
 
+def _with_proxy_batches() -> SimCluster:
+    policy = replace(FAST_POLICY, limits=LimitConfig(max_unavailable=2))
+    return SimCluster(
+        kubeadm=True, etcd=1, control_planes=1, workers=5, workloads=False, policy=policy
+    )
+
+
 SCENARIOS = {
+    "replace-proxies": (_with_proxy_batches, Target(kubernetes="1.36.1")),
     "stop-member": (_with_lost_disk, target_for("etcd")),
     "certificates": (_with_expiring_certificate, Target(renew_certificates=True)),
     "rollback-systemd": (errors.SCENARIOS["systemd"][0], errors.MINOR),
@@ -92,6 +102,7 @@ CHANGES = {
     "renew-certificates": ("renew-certificates",),
     "install-add-on": ("install-add-on",),
     "set-images": ("set-images",),
+    "replace-proxies": ("replace-proxies",),
 }
 """The simulator's records of each destructive effect."""
 SLOW_SECONDS, RETRY_SECONDS = 8.0, 5.0
@@ -120,6 +131,7 @@ Point = tuple[str, int]
 """The nth call of a method in a run, or ("gate", n) for the gate's nth read."""
 BEFORE_GATE = ("gate", 0)
 CALLS = {"add-on": "read", "pods": "pods_on", "volumes": "read_volumes", "machines": "describe"}
+CALLS |= {"kube-proxy pods": "proxy_pods"}
 Fault = tuple[str, str]
 """A kind of fault, and the source or hazard to which it applies."""
 
@@ -154,6 +166,7 @@ def faults(world: World, effect: Effect, node: str) -> Iterator[Fault]:
         hazards.append("opt-out")
     sources += ["machines"] * (name in ("publish", "retire-machine"))
     sources += ["nodes"] * (name == "delete-node")
+    sources += ["kube-proxy pods"] * (name == "replace-proxies")
     sources += ["machines"] * (name in ("stop-member", "remove-from-balancer"))
     if name in ("kubeadm-upgrade", "install-add-on"):
         sources.append("nodes" if node else "add-on")
@@ -404,8 +417,10 @@ async def sweep(scenario: str, *, exhaustive: bool) -> list[str]:
         options = replace(options, paths=(furthest,))
         plan = (await prepare_rollback(options, cluster.session())).plan
     outcome = "failed" if scenario == "stop-member" else "done"
-    async for start, effect in errors.healthy_effects(cluster, plan, outcome):
-        if effect.name not in CHANGES or (outcome == "failed" and effect.name != scenario):
+    # The rollout would end during the checkpoint after a concurrent staging step.
+    skip = "stage" if scenario == "replace-proxies" else ""
+    async for start, effect in errors.healthy_effects(cluster, plan, outcome, skip):
+        if effect.name not in CHANGES or (scenario in CHANGES and effect.name != scenario):
             continue
         if isinstance(cluster, ProcessCluster) and effect.name not in ("publish", "retire-machine"):
             continue  # The other scenarios cover the actions that no driver performs.

@@ -95,6 +95,5 @@ def test_every_gated_action_is_swept_and_documented() -> None:
     code = "".join(p.read_text(encoding="utf-8") for p in SOURCES)
     names = set(re.findall(r'gate\.destructive\(\s*ctx,\s*"([\w-]+)"', code))
     page = (ROOT / "docs/explanation/safety.md").read_text(encoding="utf-8")
-    # No healthy run of a small cluster has the last three, which have their own tests.
-    assert names == {*CHANGES, "stop-member", "cancel-launch", "replace-proxies"}
+    assert names == {*CHANGES, "cancel-launch"}  # No healthy run cancels a launch.
     assert names == set(re.findall(r"^\| [^|]+\(`([\w-]+)`\) \|", page, re.MULTILINE))
