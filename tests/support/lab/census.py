@@ -38,7 +38,7 @@ def take_census(user: ApiUser) -> Census:
             name = resource["name"]
             if "list" not in resource["verbs"] or name in TRANSIENT:
                 continue
-            for item in get(f"{path}/{name}")["items"]:
+            for item in get(f"{path}/{name}").get("items", ()):  # 1.30 omits some empty lists.
                 metadata = item["metadata"]
                 if name != "pods" or not metadata.get("ownerReferences"):
                     key = Key(name + suffix, metadata.get("namespace", ""), metadata["name"])

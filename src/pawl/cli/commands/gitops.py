@@ -134,7 +134,7 @@ async def apply(
             rehearser=rehearse_command.rehearse_with_progress,
             accept_rehearsal=accept_rehearsal,
         )
-        phase = "preparing the upgrade"
+        phase = "preparing the run"
         result = await with_heartbeat(
             session, RunScreen(output), phase, lambda p: apply(progress=p)
         )

@@ -377,7 +377,7 @@ def _restart_with_older(draft: Draft, todo: list[EtcdMember], target: Version) -
         draft,
         todo,
         target,
-        "Restarts the etcd member with the older binary, keeping its data. Followers go first.",
+        "Returns the etcd member to the older version, keeping its data. Followers go first.",
     )
     _converge(draft, target, down=True, keep=bool(todo))
 
@@ -416,7 +416,7 @@ def undo_downgrade(draft: Draft) -> None:
             keep=True,
         )
     todo = _members_not_at(state, target)
-    why = "Restarts the etcd member with the newer binary. Followers go first."
+    why = "Returns the etcd member to the newer version. Followers go first."
     _restart_each(draft, todo, target, why)
     _converge(draft, target, keep=True)
 
