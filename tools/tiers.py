@@ -49,11 +49,6 @@ def _labs(*names: str) -> tuple[Suite, ...]:
     )
 
 
-def _immutable(name: str, provider: str) -> tuple[Suite, ...]:
-    test = "test_killed_upgrade_replaces_every_machine_without_user_impact"
-    return (Suite(name, (f"tests/lab/test_immutable.py::{test}[{provider}]",)),)
-
-
 def _kubeadm_upgrade(source: str, target: str, artifacts: str = "cluster") -> dict[str, Tier]:
     name = f"kubeadm-{source}-{target}"
     test = "tests/lab/test_versions.py::test_upgrade_under_load_loses_no_write_and_fails_no_request"
@@ -130,14 +125,8 @@ SHARDS = {
     **_kubeadm_rollback("1.33", "1.34"),
     "immutable": Tier(
         "A killed upgrade from 1.30 to 1.31 that replaces every machine, without SSH",
-        exclusive_labs=_immutable("immutable", "substitute"),
+        exclusive_labs=_labs("immutable"),
         covers=("machine templates",),
-        artifacts="cluster",
-        newest=False,
-    ),
-    "immutable-aws": Tier(
-        "The `immutable` shard with Terraform's real AWS provider, lifecycle hooks and IAM checks",
-        exclusive_labs=_immutable("immutable-aws", "real"),
         artifacts="cluster",
         newest=False,
     ),

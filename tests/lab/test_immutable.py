@@ -27,12 +27,10 @@ def run_until_killed(run: PawlRun, effect: str) -> None:
     assert run.kill_at(is_done), run.diagnostics()
 
 
-@pytest.mark.parametrize("provider", ["substitute", "real"])
 def test_killed_upgrade_replaces_every_machine_without_user_impact(
-    lab_maker: LabMaker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, provider: str
+    lab_maker: LabMaker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    is_real = provider == "real"
-    sizes = {"control_planes": 2, "etcd_members": 3, "workers": 2, "real_provider": is_real}
+    sizes = {"control_planes": 2, "etcd_members": 3, "workers": 2, "real_provider": True}
     lab = lab_maker("aws", layout="immutable", kubernetes=OLD, etcd=OLD_ETCD, **sizes)
     aws, cluster = ImmutableCluster(lab), Cluster(lab, tmp_path)
     for name, value in aws.account.environment.items():
@@ -64,16 +62,14 @@ def test_killed_upgrade_replaces_every_machine_without_user_impact(
     aws.account.tofu("plan", "-detailed-exitcode")  # fails unless the plan is empty
     calls = logged_calls(aws)
     assert sum(call["Action"] == "StopInstances" for call in calls) == 3
-    if is_real:  # The substitute has neither lifecycle hooks nor the group tags that IAM checks.
-        assert hooks == ["join", "leave"] * 4, "each successor was InService first"
-        assert denied_calls(aws, calls) == []
+    assert hooks == ["join", "leave"] * 4, "each successor was InService first"
+    assert denied_calls(aws, calls) == []
     assert cluster.member_ids() == member_ids
     after = pawl.complete_status()
     assert {(m["version"], m["cluster_version"]) for m in after["members"]} == {(NEW_ETCD, "3.5.0")}
     assert {c["version"] for c in after["api_servers"] + after["controllers"]} == {NEW}
 
     failed, sent = len(services.failures["in-cluster"]), services.requests["in-cluster"]
-    note = f"{provider} AWS provider, emulated AWS, no SSH, killed twice; "
+    note = "real AWS provider, emulated AWS, no SSH, killed twice; "
     note += f"{failed} of {sent} in-cluster requests failed"
-    name = "immutable-aws" if is_real else "immutable"
-    record(name, "immutable", before, after, pawl.measured(), note)
+    record("immutable", "immutable", before, after, pawl.measured(), note)
