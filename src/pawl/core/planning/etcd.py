@@ -283,7 +283,7 @@ def _disruption(draft: Draft, member: EtcdMember) -> str:
         return "etcd and all API servers are down during the restart"
     impact = "clients of this endpoint reconnect; writes pause for at most 150 ms"
     if minor_of(member.version or "") == ABORTS_REQUESTS_ON_STOP:
-        impact += f"; etcd {ABORTS_REQUESTS_ON_STOP} can fail API writes that are in flight"
+        impact += f"; etcd {ABORTS_REQUESTS_ON_STOP} can fail API requests that are in flight"
     pods = stacked.static_pods_of(host, state)
     if not {"etcd", API_SERVER} <= set(pods) or not stacked.is_only_etcd_endpoint(host, state):
         return impact

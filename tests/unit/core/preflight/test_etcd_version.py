@@ -67,7 +67,7 @@ def test_plan_warns_of_failed_writes_only_while_3_4_members_stop() -> None:
     async def sources() -> set[str]:
         cluster = SimCluster(etcd_version="3.4.16", elections=None)
         steps = plan(cluster.state(), Target(etcd="3.6.14"), cluster.config).steps
-        return {step.action.source for step in steps if "can fail API writes" in step.disruption}
+        return {step.action.source for step in steps if "can fail API requests" in step.disruption}
 
     assert run_virtual(sources()) == {"3.4.16"}
 
