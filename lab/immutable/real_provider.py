@@ -17,6 +17,7 @@ from typing import Any
 import grpc
 
 from lab.immutable import plugin
+from lab.machines.go_runtime import GOGC
 from pawl.core.adapters.files import cache_home, flock
 
 VERSION = "6.46.0"
@@ -46,7 +47,7 @@ class RealProvider(grpc.GenericRpcHandler):  # type: ignore[misc]
         environment |= {
             "AWS_ENDPOINT_URL_S3_CONTROL": "http://s3-control.invalid",
             "TF_LOG": "off",
-            "GOGC": "400",
+            "GOGC": GOGC.removeprefix("GOGC="),
             **{name: value for name, value in os.environ.items() if name.startswith("AWS_")},
         }
         self._process = subprocess.Popen(

@@ -9,7 +9,7 @@ from pawl.core.model.facts.effective_version import effective_controller_minor
 from pawl.core.model.names import Name, OptionalVersion, VersionText
 
 CORE_CONTROLLERS = ("kube-controller-manager", "kube-scheduler")
-CONTROLLERS = ("kube-controller-manager", "kube-scheduler", "cloud-controller-manager")
+CONTROLLERS = (*CORE_CONTROLLERS, "cloud-controller-manager")
 
 
 class UpgradeController(ComponentAction, frozen=True, kw_only=True, tag="upgrade-controller"):
