@@ -4,22 +4,26 @@ For example, `pawl runs pause` writes to the journal while `pawl run` reads it. 
 who did what, attempts and timing; it is never the source of truth for cluster state. If the journal
 fails, the run restarts the components that it stopped, and can resume from the observed cluster
 state once a journal is available. Every error message explains this.
+
+WAL mode with `synchronous=FULL` makes every write survive a power failure and allows concurrent
+readers. Triggers reject UPDATE and DELETE, so that a stray statement cannot rewrite history. Only
+features of SQLite 3.40 and earlier are used, because stable server distributions ship that version.
 """
 
 from __future__ import annotations
 
 import os
 import sqlite3
+import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import msgspec
 
 from pawl.core.adapters.store import entries
-from pawl.core.adapters.store.append_only import open_append_only
 from pawl.core.adapters.store.entries import JOURNAL_FAILURE_ADVICE, validate_digest
-from pawl.core.model.errors import JournalLost
+from pawl.core.model.errors import JournalLost, PawlError
 from pawl.core.model.events import AnyEvent, E, of_type
 from pawl.core.model.plan import Plan
 from pawl.core.model.redaction import redact_messages
@@ -74,13 +78,7 @@ class SqliteJournal:
     def __init__(self, path: Path) -> None:
         self.path = path
         with self._translate_errors("opened"):
-            self._db = open_append_only(
-                path,
-                _TABLES,
-                append_only_tables=["events", "plans"],
-                version=SCHEMA_VERSION,
-                busy_timeout=BUSY_SECONDS,
-            )
+            self._db = _open_database(path)
             self._inode = os.stat(path).st_ino
 
     def close(self) -> None:
@@ -191,6 +189,62 @@ class SqliteJournal:
             f"the journal {self.path} cannot be {verb}: {_explain_error(error)} "
             f"{JOURNAL_FAILURE_ADVICE}"
         )
+
+
+def _open_database(path: Path) -> sqlite3.Connection:
+    """Open the database (file mode 0600, directory mode 0700), and create its tables if necessary.
+
+    Raises:
+        PawlError: The file has a newer schema version.
+        sqlite3.Error: SQLite cannot open or initialize the database.
+        OSError: The file or its directory cannot be created.
+    """
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    # SQLite gives its -wal and -shm files the mode of the main file. An existing file must not be
+    # opened here: closing it would drop the POSIX locks of every connection in this process, and
+    # the next other process to close the database would delete the -wal file that those connections
+    # still write to.
+    with suppress(FileExistsError):
+        os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600))
+    db = sqlite3.connect(path, timeout=BUSY_SECONDS, isolation_level=None)
+    _enable_wal(db, time.monotonic() + BUSY_SECONDS)
+    db.execute("PRAGMA synchronous=FULL")
+    (stored_version,) = db.execute("PRAGMA user_version").fetchone()
+    if stored_version > SCHEMA_VERSION:
+        raise PawlError(
+            f"the journal {path} was written by a newer version of pawl (format {stored_version}; "
+            f"this version reads format {SCHEMA_VERSION}). Use the newer version, or move the "
+            "file away."
+        )
+    if stored_version < SCHEMA_VERSION:  # Opening an up-to-date database must not write to it.
+        db.executescript(_TABLES + _append_only_triggers("events") + _append_only_triggers("plans"))
+        db.execute(f"PRAGMA user_version={SCHEMA_VERSION}")
+    return db
+
+
+def _enable_wal(db: sqlite3.Connection, deadline: float) -> None:
+    """Enable WAL mode, retrying while the database is locked.
+
+    This is the first access to the file. While another process creates the database, or cleans up
+    as its last user, SQLite may return SQLITE_BUSY without waiting (sqlite.org/wal.html, section
+    9).
+    """
+    while True:
+        try:
+            db.execute("PRAGMA journal_mode=WAL")
+            return
+        except sqlite3.OperationalError as error:
+            if error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_BUSY or time.monotonic() > deadline:
+                raise
+        time.sleep(0.01)
+
+
+def _append_only_triggers(table: str) -> str:
+    abort = "BEGIN SELECT RAISE(ABORT, 'the journal is append-only'); END;\n"
+    return (
+        f"CREATE TRIGGER IF NOT EXISTS {table}_keep BEFORE UPDATE ON {table} {abort}"
+        f"CREATE TRIGGER IF NOT EXISTS {table}_stay BEFORE DELETE ON {table} {abort}"
+    )
 
 
 def _explain_error(error: sqlite3.Error | OSError) -> str:

@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from pawl.core.adapters.store import FileLock, SqliteJournal
-from pawl.core.adapters.store.append_only import _enable_wal
+from pawl.core.adapters.store.sqlite_journal import _enable_wal
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.events import Approved, Paused, RollbackAdvice, RunStarted, StepDone
