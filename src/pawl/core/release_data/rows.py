@@ -202,18 +202,10 @@ class FeatureGate(Row, frozen=True, kw_only=True):
         return current
 
 
-class FlagDefault(msgspec.Struct, frozen=True, kw_only=True):
-    """The default value of a flag in command-line syntax, starting with version `minor`."""
-
-    minor: str
-    default: str
-
-
 class Flag(Row, frozen=True, kw_only=True):
     """The lifecycle of a command-line flag of a Kubernetes component or etcd.
 
     etcd flags use etcd's minor versions. `added` is "" if the flag predates the release data.
-    `defaults` only contains values that are unambiguous in the source code.
     """
 
     component: str
@@ -223,23 +215,14 @@ class Flag(Row, frozen=True, kw_only=True):
     deprecated: str = ""
     note: str = ""
     removed: str = ""
-    defaults: tuple[FlagDefault, ...] = ()
-
-
-class PluginDefault(msgspec.Struct, frozen=True, kw_only=True):
-    """Whether an admission plugin is enabled by default, starting with version `minor`."""
-
-    minor: str
-    on: bool
 
 
 class Plugin(Row, frozen=True, kw_only=True):
-    """An admission plugin, with the minor versions in which it is enabled by default."""
+    """An admission plugin, with the minor versions that added and removed it."""
 
     plugin: str
     added: str = ""
     removed: str = ""
-    default: tuple[PluginDefault, ...] = ()
 
 
 class Configuration(Row, frozen=True, kw_only=True):
