@@ -69,6 +69,7 @@ class LiveAddOns:
         self._releases = {add_on.workload: add_on for add_on in configured if add_on.release}
         self._client, self._directory, self._log = client, directory, log
         self._environment = {"KUBECONFIG": str(kubeconfig), "HELM_KUBECONTEXT": ""}
+        self._metadata: dict[tuple[str, str], dict[str, str]] = {}
 
     async def read(self, workload: str) -> AddOn | None:
         if release := self._releases.get(workload):
@@ -166,8 +167,13 @@ class LiveAddOns:
         return sorted(stable, key=lambda pair: Version.parse(pair[1].partition("+")[0]))
 
     async def chart_metadata(self, add_on: AddOnConfig, version: str) -> dict[str, str]:
+        if fields := self._metadata.get((add_on.chart, version)):
+            return fields
         argv = ("helm", "show", "chart", add_on.chart, f"--version={version}")
-        return dict(_CHART_FIELD.findall(await self._run(add_on, *argv)))
+        fields = dict(_CHART_FIELD.findall(await self._run(add_on, *argv)))
+        if "version" in fields:  # The argument may be a constraint, whose result can change.
+            self._metadata[add_on.chart, fields["version"]] = fields
+        return fields
 
     async def _repository_charts(self, add_on: AddOnConfig) -> list[tuple[str, str]]:
         output = await self._run(

@@ -143,3 +143,13 @@ async def test_registry_is_queried_back_to_the_running_version(cluster: Cluster)
     )
     charts = await cluster.port.charts(replace(CILIUM, chart="oci://example.org/cilium"), "1.18.3")
     assert charts == [("1.18.3", "4.18.3"), ("1.19.4", "4.19.4")]
+
+
+async def test_chart_metadata_is_cached_only_for_the_exact_version(cluster: Cluster) -> None:
+    cluster.script("echo version: 4.19.4")
+    await cluster.port.chart_metadata(CILIUM, "*")
+    cluster.script("exit 1")
+    assert await cluster.port.chart_metadata(CILIUM, "4.19.4") == {"version": "4.19.4"}
+    for add_on, version in ((CILIUM, "*"), (replace(CILIUM, chart="other/chart"), "4.19.4")):
+        with pytest.raises(StepFailed):
+            await cluster.port.chart_metadata(add_on, version)
