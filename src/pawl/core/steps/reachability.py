@@ -5,7 +5,6 @@ from __future__ import annotations
 from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
 from pawl.core.model.actions.maintenance import BOOT_ID
 from pawl.core.model.facts.cluster import ClusterState, Host
-from pawl.core.ports.observer import StatePart
 
 RECONNECT_SECONDS = 5.0
 """Seconds during which pawl treats an unreachable host as a dropped connection and retries. The
@@ -20,19 +19,15 @@ def unreachable_reason(host: str, state: ClusterState) -> str | None:
     return None if found.reachable else f"host {host} is unreachable over SSH."
 
 
-async def wait_for_host(
-    ctx: Context, host: str, parts: frozenset[StatePart] = HOSTS_ONLY, seconds: float | None = None
-) -> Host:
+async def wait_for_host(ctx: Context, host: str) -> Host:
     """Wait until the host is reachable, and return its state.
 
     The run can be stopped during this wait, except in the first seconds: a dropped connection must
     not leave a component stopped.
 
-    Args:
-        parts: The other parts of the cluster state to read. By default there are none, because
-            restarting a stopped member may restore quorum and must not wait for other hosts.
-        seconds: The timeout. Defaults to `policy.recovery_timeout`, which allows for a reboot. A
-            step that reboots the host waits for at least `policy.timeouts.reboot`.
+    No other part of the cluster state is read, because restarting a stopped member may restore
+    quorum and must not wait for other hosts. The timeout is `policy.recovery_timeout`, which allows
+    for a reboot. A step that reboots the host waits for at least `policy.timeouts.reboot`.
     """
     began = ctx.now()
 
@@ -42,11 +37,11 @@ async def wait_for_host(
             ctx.safe_point()
         return reason
 
-    timeout = ctx.policy.recovery_timeout if seconds is None else seconds
+    timeout = ctx.policy.recovery_timeout
     if ctx.has_reached(BOOT_ID):
         timeout = max(timeout, ctx.timeouts.reboot)
     try:
-        state = await ctx.until(blocker, host, seconds=timeout, every=1.0, parts=parts)
+        state = await ctx.until(blocker, host, seconds=timeout, every=1.0, parts=HOSTS_ONLY)
     except WaitTimeout as error:
         raise WaitTimeout(f"{error} Restore the host, then run `pawl run`.") from error
     found = state.host(host)
