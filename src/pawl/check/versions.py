@@ -433,7 +433,7 @@ def _calendar(
 
 def to_icalendar(advice: VersionAdvice) -> str:
     """Render the release calendar as iCalendar, using all-day events with stable UIDs."""
-    return icalendar("versions", (_event(event, advice.today) for event in advice.calendar))
+    return icalendar(_event(event, advice.today) for event in advice.calendar)
 
 
 def _event(event: CalendarEvent, today: str) -> dict[str, str]:

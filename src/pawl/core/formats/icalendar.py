@@ -5,15 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 
-def icalendar(product: str, events: Iterable[Mapping[str, str]]) -> str:
+def icalendar(events: Iterable[Mapping[str, str]]) -> str:
     """Return a calendar with these events, each given as a mapping. Empty properties are
     omitted."""
-    lines = [
-        "BEGIN:VCALENDAR",
-        "VERSION:2.0",
-        f"PRODID:-//pawl//{product}//EN",
-        "CALSCALE:GREGORIAN",
-    ]
+    lines = ["BEGIN:VCALENDAR", "VERSION:2.0", "PRODID:-//pawl//versions//EN", "CALSCALE:GREGORIAN"]
     for event in events:
         properties = (f"{name}:{_escaped(value)}" for name, value in event.items() if value)
         lines += ["BEGIN:VEVENT", *properties, "END:VEVENT"]

@@ -15,7 +15,7 @@ def is_selected(node: Node, state: ClusterState, target: Target) -> bool:
     return bool(target.containerd) and has_nodes and target.selects_node(node, state)
 
 
-def skip_reason(node: Node, state: ClusterState, target: Target) -> str | None:
+def skip_reason(node: Node, state: ClusterState) -> str | None:
     """Return why pawl cannot change the container runtime of a selected node, or None."""
     host = state.host(node.host or node.name)
     if not node.containerd:
@@ -31,7 +31,7 @@ def skip_reason(node: Node, state: ClusterState, target: Target) -> str | None:
 
 def planned_version(node: Node, state: ClusterState, target: Target) -> str:
     """Return the containerd version that the plan installs on a node, or "" if it installs none."""
-    if not is_selected(node, state, target) or skip_reason(node, state, target):
+    if not is_selected(node, state, target) or skip_reason(node, state):
         return ""
     running = state.installed(node.host or node.name, CONTAINERD).running_version
     return "" if running == target.containerd else target.containerd

@@ -112,15 +112,15 @@ def delay_for(
         never = "No maintenance window opens within a year. Correct the windows and freezes"
         return ScheduleDelay(why=f"{why} {never}, {_OVERRIDE_HINT}", until=None)
     if later is None:
-        why = f"{why} {_too_long('within a year', schedule, seconds, what)}"
+        why = f"{why} {_too_long('within a year', seconds, what)}"
         return ScheduleDelay(why=why, until=None)
     why = f"{why} The run {verb} on {format_local_time(later.begin, schedule.zone)}."
     if later != ahead[0] and later.begin > now + MONTH:  # For example, a long DST night.
-        why = f"{why} {_too_long('before then', schedule, seconds, what)}"
+        why = f"{why} {_too_long('before then', seconds, what)}"
     return ScheduleDelay(why=why, until=later.begin)
 
 
-def _too_long(when: str, schedule: Schedule, seconds: float, what: str) -> str:
+def _too_long(when: str, seconds: float, what: str) -> str:
     return (
         f"No window {when} is long enough: {what} is predicted to take "
         f"{format_duration(seconds)}. Extend policy.window, plan a smaller upgrade "

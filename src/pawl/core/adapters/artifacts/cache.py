@@ -141,8 +141,7 @@ class Cache:
             version=version,
             files=tuple(files),
             source=entry.source,
-            verified_by=entry.verified_by
-            or "an earlier version of pawl, which did not record the verification method",
+            verified_by=entry.verified_by,
         )
 
     def store(

@@ -33,7 +33,7 @@ def containerd_upgrade(facts: Facts) -> Iterator[Finding]:
     state, target = facts.state, facts.target
     uses_packages = bool(facts.config.artifacts.containerd_packages)
     for node in (n for n in state.nodes if is_selected(n, state, target)):
-        if reason := skip_reason(node, state, target):
+        if reason := skip_reason(node, state):
             message = f"{reason}, so the plan leaves its runtime unchanged."
             remedy = "Upgrade the runtime in an `after_drain` hook, or in the machine image."
             yield finding("H040", f"node {node.name}", message, remedy, warn=True)
