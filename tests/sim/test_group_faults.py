@@ -261,13 +261,13 @@ async def test_publish_command_that_replaces_a_machine_stops_the_run() -> None:
     assert changes(cluster, "cordon") == []
 
 
-@pytest.mark.parametrize("effect", ["surge", "retire-machine"])
+@pytest.mark.parametrize("effect", ["surge", "add-to-balancer", "retire-machine"])
 @virtual
 async def test_rejected_driver_call_leaves_every_api_server_serving(effect: str) -> None:
     def reject() -> None:
         raise StepFailed("AccessDenied.")
 
-    cluster = grouped("control-plane")
+    cluster = grouped("control-plane", kubelets=True)
     plan = build_plan(cluster, target_for("control-plane"))
     ended = await run_plan(cluster, plan, hook=At("before", effect, reject))
     assert ended.outcome == "failed"

@@ -5,14 +5,17 @@ from __future__ import annotations
 import itertools
 from contextlib import suppress
 
+import anyio
 import pytest
 from msgspec.structs import replace
 
+from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.events import StepDone
 from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.plan import Target
+from pawl.core.model.settings.hooks import HookConfig
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.planning.rollback.paths import available_rollbacks
 from pawl.core.report.report import etcd_rounds
@@ -251,3 +254,27 @@ async def test_report_expects_a_leader_change_for_each_round_of_replacements() -
     cluster = grouped("etcd", etcd_version="3.4.37")
     plan = build_plan(cluster, target_for("etcd"))
     assert etcd_rounds(plan) == sum(s.id.endswith("/publish") for s in plan.steps) > 1
+
+
+@pytest.mark.parametrize("has_hook", [False, True])
+@virtual
+async def test_old_node_drains_during_a_slow_registration_unless_it_has_a_hook(
+    has_hook: bool,
+) -> None:
+    class SlowRegistration(EffectRecorder):
+        async def before(self, effect: Effect) -> None:
+            if effect.name == "enable-balancer":
+                await anyio.sleep(30.0)
+            await super().before(effect)
+
+    cluster, recorder = grouped("control-plane", kubelets=True), SlowRegistration()
+    hook = HookConfig(
+        name="unregister", when="after_drain", run_on="workstation", command=("true",)
+    )
+    cluster.config = replace(cluster.config, hooks=(hook,) if has_hook else ())
+    plan = build_plan(cluster, target_for("control-plane"))
+    assert (await run_plan(cluster, plan, hook=recorder)).outcome == "done"
+    first = ["enable-balancer", "cordon"] if has_hook else ["cordon", "enable-balancer"]
+    expected = [*first, "drain-balancer", "retire-machine"]
+    assert [e.name for e in recorder.effects if e.name in expected] == 3 * expected
+    assert_settled(cluster)

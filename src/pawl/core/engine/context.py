@@ -18,6 +18,7 @@ import msgspec
 from pawl.core.decision import dead_workers
 from pawl.core.drain.state.shared_state import DrainState
 from pawl.core.engine.application_monitor import ApplicationMonitor
+from pawl.core.engine.concurrent import gather
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.model import waivers
 from pawl.core.model.actions import ReplaceMachine
@@ -129,6 +130,23 @@ class Context:
         if self.step.id in self._running:
             self._running[self.step.id] = other.step
         return other
+
+    async def concurrently(self, *tasks: Callable[[Context], Awaitable[None]]) -> None:
+        """Run independent parts of this step at the same time, each with its own observations.
+
+        The first error is raised after all tasks have ended, so that none skips its cleanup.
+        """
+        errors: list[Exception] = []
+
+        async def run(task: Callable[[Context], Awaitable[None]]) -> None:
+            try:
+                await task(copy.copy(self))
+            except (StepFailed, Unreachable, Interrupted) as error:
+                errors.append(error)
+
+        await gather(run, tasks)
+        if errors:
+            raise errors[0]
 
     def now(self) -> float:
         """Return the monotonic time in seconds, which is used for timeouts and soaks.

@@ -10,6 +10,7 @@ be reverted until its record is marked as `retiring`.
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -68,13 +69,17 @@ class MachineReplacement:
 
     async def _replace(self) -> str:
         ctx, action, control = self._ctx, self._action, self._control
-        surge, note = control.record.surge, ""
+        surge, note, drains_early = control.record.surge, "", False
         if action.node and not control.record.retiring:
             await record_daemonsets(ctx, action.node)
         if surge and not control.record.retiring:
-            note = await self._verify_successor()
+            # A drain hook may decommission the old machine, so it must wait for the load balancer.
+            drains_early = action.role == "control-plane" and not action.maintenance
+            note = await self._verify_successor(drains=drains_early)
             await self._taint_old_nodes()
         if await retirement.is_active(control):
+            if not drains_early:
+                await retirement.drain_node(ctx, action)
             await retirement.leave_service(ctx, action)
             # A drained API server must not wait. If the gate refuses, it returns to service.
             if surge and action.role == "worker" and not control.record.retiring:
@@ -99,14 +104,28 @@ class MachineReplacement:
             await control.end()
         return note
 
-    async def _verify_successor(self) -> str:
+    async def _verify_successor(self, *, drains: bool = False) -> str:
+        """Verify the new machine, and put it into service. With `drains`, also drain the old node
+        while the load balancer registers the new API server, which can take minutes."""
         ctx, action = self._ctx, self._action
         new = await successor.wait_until_healthy(ctx, action, self._control)
         if node := ctx.state.node_on(new.name):
             earlier = (self._step_ctx.milestone(SUCCESSORS) or "").split()
             self._step_ctx.reach(SUCCESSORS, " ".join(dict.fromkeys((*earlier, node.name))))
         note = successor.check_inheritance(ctx, self._control.record, node) if node else ""
-        return note + await successor.enter_service(ctx, action, new)
+        if not drains:
+            await successor.enter_service(ctx, action, new)
+            return note + await successor.check_node(ctx, action, new)
+
+        async def move_pods(ctx: Context) -> None:
+            nonlocal note
+            note += await successor.check_node(ctx, action, new)
+            if await retirement.is_active(self._control):
+                await retirement.drain_node(ctx, action)
+
+        await ctx.concurrently(partial(successor.enter_service, action=action, new=new), move_pods)
+        await observe_cluster(ctx)
+        return note
 
     async def _taint_old_nodes(self) -> None:
         """Taint the group's old workers, so that an evicted pod rarely has to move twice."""
@@ -189,7 +208,8 @@ async def discard(ctx: Context, action: ReplaceMachine, control: GroupControl) -
     ctx = ctx.for_action(action)
     try:
         if await retirement.is_active(control):
-            await retirement.leave_service(ctx, action, has_served=False)
+            await retirement.drain_node(ctx, action, has_served=False)
+            await retirement.leave_service(ctx, action)
         await retirement.delete(ctx, action, control)
     except (Interrupted, NodeQuarantined):
         ctx.safe_point()

@@ -47,8 +47,8 @@ async def is_active(control: GroupControl) -> bool:
     return machine is not None and not machine.terminating
 
 
-async def leave_service(ctx: Context, action: ReplaceMachine, *, has_served: bool = True) -> None:
-    """Drain the machine's node, and move its API traffic or etcd leadership elsewhere.
+async def drain_node(ctx: Context, action: ReplaceMachine, *, has_served: bool = True) -> None:
+    """Drain the machine's node, if it has one.
 
     Pods on a NotReady node block this step if the machine `has_served`, since they may be running.
     """
@@ -61,6 +61,10 @@ async def leave_service(ctx: Context, action: ReplaceMachine, *, has_served: boo
         elif has_served:
             await gate.require(ctx, partial(has_no_pods, ctx, node.name))
         await _wait_for_detach(ctx, node.name)
+
+
+async def leave_service(ctx: Context, action: ReplaceMachine) -> None:
+    """Move the machine's API traffic or etcd leadership elsewhere."""
     if action.role == "etcd":
         members = (await etcd_health.observe_members(ctx)).voters
         group = ctx.state.group(action.group)
@@ -72,7 +76,7 @@ async def leave_service(ctx: Context, action: ReplaceMachine, *, has_served: boo
 
 
 async def return_to_service(ctx: Context, action: ReplaceMachine) -> None:
-    """Revert `leave_service` for a machine that is kept."""
+    """Revert `drain_node` and `leave_service` for a machine that is kept."""
     server = (await observe_cluster(ctx)).api_server(action.host)
     if server and server.ready:
         await api_server.enter_balancer(ctx, action.host)

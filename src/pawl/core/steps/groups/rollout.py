@@ -14,7 +14,7 @@ from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.plural import counted
-from pawl.core.steps.daemonsets import keeps_daemonsets
+from pawl.core.steps.daemonsets import keeps_daemonsets, wait_for_daemonsets
 from pawl.core.steps.executors import performs
 from pawl.core.steps.groups import etcd_disk, retirement, successor, template
 from pawl.core.steps.groups.control import GroupControl, observe_cluster
@@ -135,10 +135,13 @@ async def verify_group(action: VerifyGroup, ctx: Context) -> str:
     await _wait_for(ctx, partial(_driver_blocker, group.name))
     notes = f"; pawl replaced {counted(late, 'machine')} launched after planning" if late else ""
     if action.role == "control-plane" and not successor.has_mixed_api_servers(ctx.state):
+        names = []
         for machine in group.active:
             await _wait_for(ctx, partial(successor.unhealthy_reason, action.role, machine.name))
             if node := ctx.state.node_on(machine.name):
-                notes += await successor.check_node(ctx, node.name)
+                notes += await wait_for_daemonsets(ctx, node.name)
+                names.append(node.name)
+        await ctx.concurrently(*(partial(successor.check_network, name=name) for name in names))
     await control.restore()
     return f"group {group.name} runs {action.target}{notes}."
 

@@ -167,9 +167,8 @@ def check_inheritance(ctx: Context, record: Replacement, node: Node) -> str:
     return f"; it has inherited Node {node.name} with its previous labels and taints"
 
 
-async def enter_service(ctx: Context, action: ReplaceMachine, new: Machine) -> str:
-    """Run the remaining checks of a healthy new machine, and let it receive traffic. Return a note
-    about DaemonSet pods that are missing on it."""
+async def enter_service(ctx: Context, action: ReplaceMachine, new: Machine) -> None:
+    """Wait until a new etcd member has caught up, or add a new API server to the load balancer."""
     role = action.role
     if role == "etcd":
         await etcd_health.wait_until_caught_up(ctx, new.name)
@@ -179,24 +178,28 @@ async def enter_service(ctx: Context, action: ReplaceMachine, new: Machine) -> s
             async with ctx.effect("add-to-balancer", new.name, on_host=False) as epoch:
                 await balancer.add(new.name, new.address, epoch)
         await api_server.enter_balancer(ctx, new.name)
+
+
+async def check_node(ctx: Context, action: ReplaceMachine, new: Machine) -> str:
+    """Check a new machine's DaemonSets and pod network. Return a note about missing pods."""
     node = ctx.state.node_on(new.name)
     if node is None:
         return ""
-    if role == "control-plane" and has_mixed_api_servers(ctx.state):
+    if action.role == "control-plane" and has_mixed_api_servers(ctx.state):
         await require_same_daemonsets(ctx, action.node, node.name, taints=False)
         return ""
     await set_scale_down(ctx, node.name, disabled=True)  # It is empty until the drain.
     await require_same_daemonsets(ctx, action.node, node.name, taints=True)
-    return await check_node(ctx, node.name)
+    note = await wait_for_daemonsets(ctx, node.name)
+    await check_network(ctx, node.name)
+    return note
 
 
-async def check_node(ctx: Context, name: str) -> str:
-    """Wait for a new node's DaemonSets and test its pod network. See `enter_service`."""
-    note = await wait_for_daemonsets(ctx, name)
+async def check_network(ctx: Context, name: str) -> None:
+    """Test the pod network of a new node whose DaemonSets are Ready."""
     await require_pod_network(ctx, name)
     if (node := (await ctx.observe()).node(name)) and node.cordoned_by:
         await uncordon(ctx, name)  # A failed network check has cordoned it.
-    return note
 
 
 async def launch_details(ctx: Context, control: GroupControl) -> str:
