@@ -174,12 +174,13 @@ async def _release_checksums(
                 raise
             rows += saved
             continue
-        required = (f for f in artifact.files if not (f.package and f.package.optional))
+        required = [f for f in artifact.files if not (f.package and f.package.optional)]
         row = Binaries(
             component=component,
             version=version,
             files={f.name: f.sha256 for f in required},
             verified_by=artifact.verified_by,
+            package_bytes=sum(f.size for f in required if f.package) or msgspec.UNSET,
             hosts=tuple(sorted(names)) if is_mixed else (),
             architecture=architecture if is_mixed else msgspec.UNSET,
         )

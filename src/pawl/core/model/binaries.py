@@ -40,6 +40,8 @@ class Binaries(msgspec.Struct, frozen=True, kw_only=True):
     """The package dependencies that neither the hosts nor the repository provide."""
     withdrawn: bool | msgspec.UnsetType = msgspec.UNSET
     """Whether the packages are unavailable, so that a rollback uses the hosts' own binaries."""
+    package_bytes: int | msgspec.UnsetType = msgspec.UNSET
+    """The total size of the release's deb or rpm packages, which is used only for estimates."""
 
     @property
     def released(self) -> bool:

@@ -165,6 +165,8 @@ class Draft:
         extra_seconds += action.rollout_seconds(
             self.state
         ) + api_server_stops.extra_shutdown_seconds(action, self.state)
+        if isinstance(action, StageBinaries):
+            extra_seconds += action.package_seconds(self.state, self.binaries)
         if self.has_load_balancers and (action.REMOVES_MACHINE or action.maintenance):
             node = self.state.node(action.node)
             if node and node.load_balancer_exclusion != "other":

@@ -42,7 +42,7 @@ def predict_step_seconds(
         drain_seconds: The seconds that each node's pods need to become Ready on other nodes.
         experience: The durations from earlier runs. They are scaled by the node's drain time
             relative to the median node.
-        extra_seconds: Additional seconds of waiting for the load balancer or for rolling updates.
+        extra_seconds: Additional seconds for the load balancer, rolling updates or package uploads.
     """
     if action.fixed_seconds is not None:
         return action.fixed_seconds, "fixed"

@@ -66,8 +66,8 @@ class RemainingTime:
         for step_id, seconds in known.items():
             step = self._steps[step_id]
             if step.action.fixed_seconds is None:
-                actual[step.action.kind] += seconds
-                planned[step.action.kind].append(step.seconds)
+                actual[step.action.timing_key] += seconds
+                planned[step.action.timing_key].append(step.seconds)
         total_planned = sum(map(sum, planned.values()))
         run = (PRIOR_SECONDS + sum(actual.values())) / (PRIOR_SECONDS + total_planned)
 
@@ -77,6 +77,6 @@ class RemainingTime:
                 pace[kind] = (prior * run + actual[kind]) / (prior + sum(same_kind))
         return {
             s.id: s.seconds
-            * (pace.get(s.action.kind, run) if s.action.fixed_seconds is None else 1)
+            * (pace.get(s.action.timing_key, run) if s.action.fixed_seconds is None else 1)
             for s in self._steps.values()
         }

@@ -9,8 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from pawl.core.model.actions import KINDS, Soak, UpgradeNode
+from pawl.core.model.actions import KINDS, Soak, StageBinaries, UpgradeNode
+from pawl.core.model.binaries import Binaries
 from pawl.core.model.events import AnyEvent, RunStarted, StepDone, StepStarted
+from pawl.core.model.plan import Target
+from pawl.core.model.version import Version
+from pawl.core.planning.draft import Draft
 from pawl.core.scheduling.predict import predict_step_seconds, wall_seconds
 from pawl.core.scheduling.remaining import RemainingTime
 from pawl.core.scheduling.step_durations import (
@@ -20,7 +24,7 @@ from pawl.core.scheduling.step_durations import (
     measured_durations,
     rounded,
 )
-from support.cluster_states import cluster
+from support.cluster_states import cluster, config
 from support.sample_plan import PLAN
 
 TIMES = st.floats(0.1, 10_000.0)
@@ -125,6 +129,18 @@ def test_every_step_kind_is_predicted_without_history() -> None:
     assert predict_step_seconds(NODE, {}, {}) == (NODE.SECONDS, "default")
 
 
+def test_staging_estimate_counts_the_packages_that_a_host_lacks() -> None:
+    state, rate = cluster(), int(StageBinaries.PACKAGE_BYTES_PER_SECOND)
+    binaries = tuple(
+        Binaries(component=name, version="1.37.0", files={"a.deb": "a"}, package_bytes=size)
+        for name, size in (("kube-proxy", rate), ("kubelet", 20 * rate))
+    )
+    draft = Draft(state, Target(), config(state), {}, binaries=binaries)
+    for _ in range(2):
+        draft.stage("nodes", "worker-1", "kubelet", Version.parse("1.37.0"))
+    assert [s.seconds - StageBinaries.SECONDS for s in draft.steps] == [20, 0]
+
+
 # -- this run --------------------------------------------------------------------------------------
 
 
@@ -149,6 +165,15 @@ def test_estimate_adapts_to_the_actual_pace_in_the_first_half(factor: float) -> 
     real = {s.id: s.seconds * (1 if isinstance(s.action, Soak) else factor) for s in left}
     truth = wall_seconds([replace(s, seconds=real[s.id]) for s in left])
     assert remaining.seconds(events[len(events) // 2 - 1].at) == pytest.approx(truth, rel=0.25)
+
+
+def test_slow_staging_mainly_affects_the_estimate_for_the_same_component() -> None:
+    staging = [s.id for s in PLAN.steps if "/stage/kube-apiserver/" in s.id]
+    other = next(s.id for s in PLAN.steps if "/stage/kube-scheduler/" in s.id)
+    remaining = RemainingTime(PLAN, set())
+    remaining.event(StepStarted(at=0, run="r", step=staging[0], attempt=1))
+    predicted = remaining.predicted(40.0)
+    assert predicted[staging[1]] > 5 * predicted[other]
 
 
 def test_time_left_grows_while_a_step_takes_too_long() -> None:

@@ -18,11 +18,25 @@ class StageBinaries(Action, frozen=True, kw_only=True, tag="stage-binaries"):
     """
 
     SECONDS = 3.0  # Uploading 20-130 MB, verifying the checksum and validating the flags.
+    PACKAGE_BYTES_PER_SECOND = 14e6  # Copying, unpacking and hashing 447 MB took 34 to 41 s.
     NON_DISRUPTIVE = True
 
     host: Name
     component: Name
     version: VersionText
+
+    @property
+    def timing_key(self) -> str:
+        return f"{self.kind} {self.component}"
+
+    def package_seconds(self, state: ClusterState, binaries: Collection[Binaries]) -> float:
+        """Estimate the seconds for staging the new packages, and the old ones for a rollback."""
+        installed = state.installed(self.host, self.component)
+        size = 0
+        for version in {self.version, installed.selected_version} - installed.staged.keys():
+            (install,) = host_components(self.host, version, self.component)
+            size += next((b.package_bytes or 0 for b in binaries if b.is_for(install)), 0)
+        return round(size / self.PACKAGE_BYTES_PER_SECOND)
 
     def is_staged(self, state: ClusterState, binaries: Collection[Binaries]) -> bool:
         """Return whether the binaries that were uploaded to the host match the checksums in the
