@@ -601,6 +601,24 @@ async def test_only_the_command_is_retried_when_its_safety_check_expires() -> No
     assert any("the safety check has expired. Retrying." in why for why in reported)
 
 
+@pytest.mark.parametrize("fails", [False, True])
+@virtual
+async def test_api_server_serves_during_package_installation_and_controller_start(
+    fails: bool,
+) -> None:
+    cluster, hook = SimCluster(kubeadm=True, elections=None, workers=1), EffectRecorder()
+    if fails:
+        cluster.world.crashing.add(("kube-scheduler", "1.37.0"))
+    result = await run_plan(cluster, build_plan(cluster, Target(kubernetes="1.37.0")), hook=hook)
+    assert (result.outcome, cluster.world.violations) == ("failed" if fails else "done", [])
+    drain, stop, enable = "drain-balancer cp-3", "stop cp-3/kube-apiserver", "enable-balancer cp-3"
+    start = "start cp-3/kube-scheduler"
+    expected = ["switch cp-3/kubelet to 1.37.0", drain, stop, enable, start]
+    expected += [drain, stop, start, enable] if fails else []
+    effects = [f"{e.name} {e.target}" for e in hook.effects if e.step.endswith("/finalize/cp-3")]
+    assert [effect for effect in effects if effect in expected] == expected
+
+
 @virtual
 async def test_moved_pods_are_counted_across_all_attempts_of_a_step() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)

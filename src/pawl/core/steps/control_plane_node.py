@@ -11,20 +11,24 @@ rolled back, so that no component is newer than the local API server.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
 from pawl.core.drain.execution.node_markers import NODES
 from pawl.core.engine import gate
 from pawl.core.engine.concurrent import gather
-from pawl.core.engine.context import Context, WaitTimeout
+from pawl.core.engine.context import Context, Interrupted, WaitTimeout
 from pawl.core.model.actions import UpgradeControlPlaneNode
+from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.binaries import HostComponent
-from pawl.core.model.errors import Temporary
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.plural import counted
 from pawl.core.steps import api_server, binaries, component, nodes, staging, static_pods
+from pawl.core.steps.control_plane_checks import SERVING, serving_blocker
+from pawl.core.steps.etcd_health import peer_blocker
 from pawl.core.steps.executors import performs
 from pawl.core.steps.node_checks import is_drained
 from pawl.core.steps.reachability import wait_for_host
@@ -61,19 +65,23 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
         await _stage_images(ctx, action)
         if is_untouched:
             await gate.require(ctx, partial(is_drained, ctx, action))
-        await static_pods.leave_service(ctx, host, pods, action.target)
         await _install_kubelet_package(ctx, action)
+        await static_pods.leave_service(ctx, host, pods, action.target)
         await static_pods.stop_pods(ctx, host, pods)
         await _write_manifests(ctx, action, new)
         await kubelet.stop()
     await kubelet.install()
+    servers = [name for name in pods if name not in CONTROLLERS]
     try:
         await kubelet.start()
-        await static_pods.start_pods(ctx, host, pods)
+        await static_pods.start_pods(ctx, host, servers)
+        rejoined = await _rejoin_early(ctx, action, servers)
+        await static_pods.start_pods(ctx, host, [name for name in pods if name in CONTROLLERS])
         await kubelet.wait_until(partial(_unhealthy_reason, action, action.target))
     except WaitTimeout as cause:
         async with kubelet.rollback(cause):
             await _stage_images(ctx, action)
+            await _drain_for_rollback(ctx, host)
             await static_pods.stop_pods(ctx, host, pods, has_failed=True)
             await _write_manifests(ctx, action, old)
             await kubelet.restart_previous()
@@ -85,14 +93,41 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
     if _has_old_manifest(ctx, action):
         raise Temporary(f"a static pod on {host} started with its old manifest.", delay=1.0)
 
-    await gather(partial(binaries.require_approved, ctx), action.installs(ctx.state))
-    await static_pods.rejoin(ctx, host, pods, times=1)
+    unverified = [i for i in action.installs(ctx.state) if i.component not in rejoined]
+    await gather(partial(binaries.require_approved, ctx), unverified)
+    await static_pods.rejoin(ctx, host, [name for name in pods if name not in rejoined], times=1)
     await nodes.return_to_service(ctx, action)
     moved = counted(ctx.pods_moved(), "pod", "were")
     return (
         f"the control plane components and the kubelet on {action.node} run {action.target}; "
         f"{moved} moved."
     )
+
+
+async def _rejoin_early(
+    ctx: Context, action: UpgradeControlPlaneNode, servers: list[str]
+) -> list[str]:
+    """Verify the pods in `servers`, and return a drained API server to the load balancer.
+
+    Returns:
+        The verified pods, or none after an error. The controllers must start in any case, so the
+        caller repeats the checks afterward.
+    """
+    entry = ctx.state.balancer_member(action.host)
+    if entry and entry.admin != "ready" and not _has_old_manifest(ctx, action):
+        with suppress(StepFailed, Unreachable, Interrupted):
+            installs = [i for i in action.installs(ctx.state) if i.component in servers]
+            await gather(partial(binaries.require_approved, ctx), installs)
+            await static_pods.rejoin(ctx, action.host, servers, times=1)
+            return servers
+    return []
+
+
+async def _drain_for_rollback(ctx: Context, host: str) -> None:
+    """Drain an API server that has already rejoined. A failure does not prevent the rollback."""
+    if ctx.ports.balancer and ctx.state.is_serving(host):
+        with suppress(StepFailed, Unreachable, Interrupted):
+            await api_server.leave_balancer(ctx, host)
 
 
 def _pod_configurations(
@@ -143,10 +178,21 @@ async def _stage_images(ctx: Context, action: UpgradeControlPlaneNode) -> None:
 
 
 async def _install_kubelet_package(ctx: Context, action: UpgradeControlPlaneNode) -> None:
-    """Install the new kubelet while the old one still runs, which shortens the pods' downtime."""
+    """Install the new kubelet while the old one and the API server still run.
+
+    Any kubelet restart would then restart the pods, so the other hosts must be healthy first.
+    """
+
+    async def blocker() -> str | None:
+        if "etcd" in action.restarts and (reason := await peer_blocker(ctx, action.host)):
+            return reason
+        return serving_blocker(action.host, await ctx.observe(parts=SERVING))
+
     if (await wait_for_host(ctx, action.host)).component(
         "kubelet"
     ).selected_version != action.target:
+        if ctx.state.installed(action.host, api_server.COMPONENT).up:
+            await api_server.wait_in_service(ctx, action.host, blocker, ctx.policy.recovery_timeout)
         await component.select_version(
             ctx, action.host, "kubelet", action.target, running_kubelet=action.source
         )

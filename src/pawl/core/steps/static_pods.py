@@ -2,7 +2,7 @@
 
 Upgrading such a kubelet restarts the node's etcd member and API server, so it needs the safety
 checks of both. The API server leaves the load balancer and etcd leadership is moved before the pods
-stop, and the API server rejoins only after all pods are healthy.
+stop, and the API server rejoins only after it and etcd are healthy.
 """
 
 from __future__ import annotations
