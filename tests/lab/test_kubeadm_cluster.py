@@ -215,7 +215,8 @@ def assert_no_request_fails_if_the_load_balancer_only_checks_readyz(cluster: Clu
         pawl.plan("--to", "1.37.0", "--only", "control-plane", approve=("plan",))
         impacts = {s["disruption"] for s in pawl.steps if "/upgrade/" in s["id"]}
         assert impacts == {
-            "none: the load balancer removes the server during its 5 s shutdown delay"
+            "the load balancer removes the server during its 5 s shutdown delay; a request on a "
+            "persistent HTTP/1.1 connection can fail when the API server exits"
         }
         run = PawlRun(pawl, "--no-wait")
         assert run.finish() == 1, run.diagnostics()

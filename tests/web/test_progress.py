@@ -124,7 +124,7 @@ def test_new_plan_does_not_show_the_progress_of_the_previous_run(tmp_path: Path)
 def test_each_user_impact_names_its_component(tmp_path: Path) -> None:
     site = Site(tmp_path, "shop").planned()
     page = get(tmp_path, f"/cluster/shop/plan/{site.plan.digest}")
-    assert "<div>kube-apiserver</div></th><td>none through the load balancer" in page
+    assert "<div>kube-apiserver</div></th><td>the server is drained first" in page
 
 
 @pytest.mark.parametrize(

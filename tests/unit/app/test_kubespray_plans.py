@@ -154,6 +154,13 @@ def test_plan_predicts_the_downtime_of_an_endpoint_that_is_one_api_server() -> N
     assert plan(MINORS).api_outages == 0
 
 
+def test_plan_announces_the_requests_that_can_fail() -> None:
+    hosts = tuple(replace(host, manifests={"nginx-proxy": ("a.yml",)}) for host in STATE.hosts)
+    made = plan(MINORS, replace(STATE, hosts=hosts), load_balancer=LoadBalancerConfig(kind="local"))
+    assert "persistent HTTP/1.1 connection can fail" in overview.text(made)
+    assert any("local proxy fail" in s.disruption for s in made.steps if s.action.node)
+
+
 def test_etcd_estimate_includes_the_election_timeout() -> None:
     flags = (*STATE.installed("etcd-1", "etcd").flags, "--election-timeout=5000")
     made = plan(Goal(etcd="3.6"), edits.installed(STATE, "etcd-1", "etcd", flags=flags))

@@ -17,6 +17,8 @@ API_SERVER = "kube-apiserver"
 QUORUM_LOST = (
     "the API is down during the restart, because two etcd members need each other for quorum"
 )
+HTTP1_IMPACT = "a request on a persistent HTTP/1.1 connection can fail when the API server exits"
+"""HTTP/1.1 has no GOAWAY, and no API server flag prevents this (docs/project/benchmarks.md)."""
 
 
 def in_upgrade_order(state: ClusterState) -> list[ApiServer]:
@@ -45,7 +47,7 @@ def disruption(host: str, state: ClusterState, config: Config) -> str:
         return f"clients that connect directly to {host} wait until the restart is complete"
     if balancer.kind == "local":
         impact = (
-            "existing connections are closed, and the proxy fails over; while the server starts, "
+            f"the proxy fails over, but {HTTP1_IMPACT}; while the server starts, "
             "some new connections stall or receive 403 Forbidden"
         )
         is_endpoint = host == config.endpoint_host
@@ -57,7 +59,7 @@ def disruption(host: str, state: ClusterState, config: Config) -> str:
     if balancer.kind == "virtual-ip":
         return failover
     if balancer.kind != "health":
-        return "none through the load balancer: the server is drained first and re-added when ready"
+        return f"the server is drained first and re-added when ready; {HTTP1_IMPACT}"
     impact = _health_check_impact(state.installed(host, API_SERVER), balancer)
     return f"{impact}; {failover}" if balancer.address else impact
 
@@ -69,8 +71,8 @@ def with_api_server_impact(impact: str, host: str, state: ClusterState, config: 
     """
     balancer = config.load_balancer
     if len(state.api_servers) > 1 and balancer and balancer.is_managed and not balancer.address:
-        return f"{impact}, while the host is out of the load balancer"
-    return f"{impact}: {disruption(host, state, config).removeprefix('none: ')}"
+        return f"{impact}, while the host is out of the load balancer; {HTTP1_IMPACT}"
+    return f"{impact}: {disruption(host, state, config)}"
 
 
 def _health_check_impact(server: Installed, balancer: LoadBalancerConfig) -> str:
@@ -80,7 +82,10 @@ def _health_check_impact(server: Installed, balancer: LoadBalancerConfig) -> str
         return graceful_stop.missed_shutdown_impact(balancer)
     delay = graceful_stop.effective_delay_seconds(server)
     if delay >= balancer.detection_time:
-        return f"none: the load balancer removes the server during its {delay:g} s shutdown delay"
+        return (
+            f"the load balancer removes the server during its {delay:g} s shutdown delay; "
+            f"{HTTP1_IMPACT}"
+        )
     return (
         f"new connections may be refused for up to {balancer.detection_time - delay:g} s, until "
         "the load balancer's health check fails; existing connections are closed"

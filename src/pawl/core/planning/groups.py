@@ -26,6 +26,7 @@ from pawl.core.model.settings.add_ons import with_version
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.version import Version, keeps_newer_patch
 from pawl.core.planning import maintenance
+from pawl.core.planning.api_server_stops import HTTP1_IMPACT
 from pawl.core.planning.backups import add_point_of_no_return, back_up
 from pawl.core.planning.draft import DRAIN_IMPACT, FINALIZE_APPROVAL, ROLLBACK_CAVEAT, Draft
 from pawl.core.planning.rollout import roll_out, rollout_order
@@ -201,6 +202,7 @@ def _replace(draft: Draft, group: Group, host: str, target: Version) -> None:
         impact = DRAIN_IMPACT
     elif group.surges or len(draft.state.api_servers) > 1:
         impact = "clients of this API server reconnect; control loops can pause for 20 s"
+        impact += f"; {HTTP1_IMPACT}"
     else:
         impact = "the API is down until the new machine is ready"
     draft.add(

@@ -279,6 +279,9 @@ def disruption(draft: Draft, node: Node, restarts: tuple[str, ...]) -> str:
     if "etcd" in restarts and len(draft.state.voters) == 2:
         return f"{impact}: {api_server_stops.QUORUM_LOST}"
     if api_server_stops.API_SERVER not in restarts:
+        balancer = draft.config.load_balancer
+        if balancer and balancer.kind == "local":
+            return f"{impact}: API requests through this node's local proxy fail while it restarts"
         return impact
     return api_server_stops.with_api_server_impact(impact, host, draft.state, draft.config)
 

@@ -693,7 +693,7 @@ def test_plan_does_not_rely_on_a_delay_that_the_load_balancer_cannot_detect() ->
     state = with_component("cp-1", "kube-apiserver", flags=("--shutdown-delay-duration=30s",))()
     balancer = LoadBalancerConfig(kind="health", detection_time=6.0)
     conf = replace(config(state), load_balancer=balancer)
-    assert api_server_stops.disruption("cp-1", state, conf).startswith("none")
+    assert api_server_stops.disruption("cp-1", state, conf).startswith("the load balancer removes")
     conf = replace(conf, load_balancer=replace(balancer, health_check="/healthz"))
     assert "refused for up to 6 s after it exits" in api_server_stops.disruption(
         "cp-1", state, conf
