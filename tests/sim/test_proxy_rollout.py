@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.events import Waiting
 from pawl.core.model.facts.add_ons import KUBE_PROXY, release_of
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.policy import LimitConfig
@@ -79,3 +80,18 @@ async def test_no_pod_is_deleted_after_a_failure(fault: str) -> None:
     hook = At("before", "replace-proxies", lambda: setattr(proxy, "complete_at", float("inf")))
     result = await run_plan(cluster, build_plan(cluster, TARGET), hook=hook)
     assert (result.outcome, batches(cluster)) == ("paused" if fault == "network" else "failed", [])
+
+
+@virtual
+async def test_run_reports_that_unavailable_pods_suspend_the_batches() -> None:
+    cluster = cluster_with(5)
+    world = cluster.world
+    observe = world.observe_add_on
+
+    def fail_two_pods() -> None:
+        world.observe_add_on = lambda add_on: replace(observe(add_on), unready=2)  # type: ignore[method-assign]
+
+    hook = At("before", "replace-proxies", fail_two_pods)
+    await run_plan(cluster, build_plan(cluster, TARGET), hook=hook)
+    waits = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
+    assert any("pawl starts no batch" in why for why in waits)

@@ -264,14 +264,18 @@ async def _wait_for_rollout(
     async def blocker() -> str | None:
         ctx.safe_point()
         add_on = await _read(ctx, workload)
+        reason = add_on.rolling
         if limits and workload == KUBE_PROXY and add_on.outdated:
             await proxy_rollout.replace_batch(ctx, limits, attempted)
-        return None if add_on.is_rolled_out(len(ctx.exclusion().dead_nodes)) else add_on.rolling
+            if reason and add_on.unready > 1:
+                reason += proxy_rollout.SUSPENDED
+        return None if add_on.is_rolled_out(len(ctx.exclusion().dead_nodes)) else reason
 
     every = INSTANCE_POLL_SECONDS if workload.split("/")[1] == HELM_RELEASE else POLL_SECONDS
     seconds, previous = ctx.timeouts.daemonsets_ready, ""
     while seconds and (reason := await ctx.poll(blocker, seconds, every)):
         await ctx.observe_all()  # A node may have failed during the rollout.
+        reason = reason.removesuffix(proxy_rollout.SUSPENDED)
         if reason != previous:
             previous = reason
             continue

@@ -16,6 +16,8 @@ from pawl.core.model.errors import Temporary
 from pawl.core.model.plural import abbreviate
 from pawl.core.steps.pod_network import require_pod_network
 
+SUSPENDED = "; pawl starts no batch while more than one pod is unavailable"
+
 
 async def replace_batch(
     ctx: Context, limits: Mapping[str, int], attempted: dict[str, set[str]]
