@@ -286,12 +286,14 @@ async def test_host_problems_block_only_an_unsafe_restart_after_finalization() -
     await upgrade(cluster)
     await upgrade(cluster, "1.37.1", "patch")
     cluster.world.hosts["worker-1"].disk_free = 0
-    assert "PAWL-H004" in {f.code for f in (await rollback_plan(cluster)).findings}
+    with pytest.raises(Refused, match="PAWL-H004"):
+        await rollback_plan(cluster)
     cluster.world.hosts["cp-1"].certificates = {"/pki/apiserver.crt": cluster.world.now - 1}
     with pytest.raises(Refused, match=r"has expired.*pawl check waive PAWL-B008"):
         await rollback_plan(cluster)
     patch = await rollback_plan(cluster, "patch", "preflight")
     assert {f.code for f in patch.findings if not f.is_blocking} == {"PAWL-H003", "PAWL-H004"}
+    assert any("The rollback will stop" in f.message for f in patch.findings)
 
 
 @virtual

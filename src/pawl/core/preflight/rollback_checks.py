@@ -23,7 +23,8 @@ def rollback_preflight(plan: Plan, state: ClusterState, config: Config) -> Itera
     """Yield the problems of etcd and of the hosts that a rollback changes in place.
 
     A running component that would not restart blocks the rollback of a finalized upgrade until it
-    is fixed or waived. Other rollbacks can be automatic, so they get only warnings.
+    is fixed or waived, and so does a full disk, which cannot be waived. Other rollbacks can be
+    automatic, so they get only warnings and revert as many hosts as possible.
     """
     names = {name for step in plan.steps for name in step.action.affected_hosts}
     names |= {node.host for node in state.nodes if node.name in names}
@@ -31,11 +32,15 @@ def rollback_preflight(plan: Plan, state: ClusterState, config: Config) -> Itera
     facts = Facts(state=replace(state, hosts=hosts), target=plan.target, config=config)
     warnings = [*etcd.clean(facts), *prerequisites.required_tools(facts)]
     unsafe = [*control_plane.manifests(facts)]
+    disks: list[Finding] = []
     for host in hosts:
-        warnings += disk_blockers(host, state, plan.target, config)
+        disks += disk_blockers(host, state, plan.target, config)
         unsafe += restart_blockers(host, state, plan.target, config)
     if plan.origin and plan.origin.from_minor:
         yield from (f if is_waivable(f.code) else replace(f, code="PAWL-B008") for f in unsafe)
+        yield from disks
     else:
         warnings += unsafe
+        consequence = "The rollback will stop before it restarts a running component on this host."
+        warnings += (replace(f, message=f"{f.message} {consequence}") for f in disks)
     yield from (replace(f, severity=Severity.WARNING) for f in warnings)

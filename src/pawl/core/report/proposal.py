@@ -153,7 +153,9 @@ def _plan_lines(plan: Plan) -> Iterator[str]:
     yield f"User impact: {markdown('; '.join(impacts)) if impacts else 'none expected'}."
     yield ""
     if plan.origin and plan.origin.from_minor:
-        found = sum(f.code.startswith(("PAWL-B", "PAWL-R")) for f in plan.findings)
+        found = sum(
+            f.code.startswith(("PAWL-B", "PAWL-E", "PAWL-H", "PAWL-R")) for f in plan.findings
+        )
         yield f"Rollback readiness: {counted(found, 'finding')}."
         yield ""
         yield from (f"{markdown(str(check))}\n" for check in plan.skipped_checks)
