@@ -317,3 +317,19 @@ async def test_settings_of_the_kube_proxy_daemonset_are_checked() -> None:
         await check({"mode": "nftables", "featureGates.ImageVolume": "true"})
     with pytest.raises(Refused, match="B006 kube-proxy configuration"):
         await check(None)
+
+
+@virtual
+async def test_new_feature_gate_in_the_kubelet_config_map_blocks_the_rollback() -> None:
+    cluster = small_cluster(kubeadm=True, kubernetes="1.30.0")
+    await upgrade(cluster, "1.31.0")
+    gate = Setting(key="featureGates.ImageVolume", value="true")
+    config = Document(component="kubelet", role="config", path="f", settings=(gate,))
+
+    async def api_facts() -> ApiFacts:
+        return ApiFacts(proxies=(), kubelet_config=HostUse(host="map", documents=(config,)))
+
+    session: Any = cluster.session()
+    session.api_facts = api_facts
+    with pytest.raises(Refused, match=r"B004.*gate ImageVolume.*new nodes will fail to join"):
+        await find_rollback(session, RUN)

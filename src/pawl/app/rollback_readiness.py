@@ -108,6 +108,8 @@ async def _check_settings(
     old: Version,
 ) -> list[Finding]:
     """Compare the hosts' settings with the release data, and then test them with old binaries."""
+    api = await cluster.api_facts()
+    joining = [api.kubelet_config] if api.kubelet_config else []
 
     def report(host: str, name: str, problem: str, where: Location | str) -> Finding:
         # pawl cannot read the settings of the template that replaces a machine.
@@ -115,11 +117,13 @@ async def _check_settings(
         remedy = "Remove the setting and restart the component, one host at a time."
         if is_replaced:
             remedy = "Check that the template for the old version does not have this setting."
+        elif any(use.host == host for use in joining):
+            remedy = "Remove the setting from the ConfigMap, or new nodes will fail to join."
         subject = Subject(name, host=host, part=f"{where} {problem}")
         return finding("B004", subject, problem, remedy, warn=is_replaced, where=where)
 
-    names, proxies = (*CONTROL_PLANE, *WORKER), (await cluster.api_facts()).proxies
-    uses = (*(reading.use for reading in readings), *(proxies or ()))
+    names, proxies = (*CONTROL_PLANE, *WORKER), api.proxies
+    uses = (*(reading.use for reading in readings), *(proxies or ()), *joining)
     found = [
         report(use.host, name, f"uses {setting}, which {name} {old} does not have.", where)
         for use in uses

@@ -68,3 +68,13 @@ async def test_missing_configuration_is_reported_as_unavailable(
 
 async def test_kube_proxy_in_a_tenant_namespace_is_ignored(tmp_path: Path) -> None:
     assert (await read(tmp_path, {DAEMONS: daemons("tenant")})).api.proxies == ()
+
+
+async def test_kubelet_config_map_is_read_and_is_optional(tmp_path: Path) -> None:
+    text = "kind: KubeletConfiguration\nfeatureGates: {A: true}\n"
+    present = {MAP.replace("kube-proxy", "kubelet-config"): {"data": {"kubelet": text}}}
+    for responses in (present, {}):
+        use = (await read(tmp_path, responses)).api.kubelet_config
+        assert use is not None
+        keys = {setting.key for document in use.documents for setting in document.settings}
+        assert ("featureGates.A" in keys, use.unread) == (bool(responses), ())

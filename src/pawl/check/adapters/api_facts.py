@@ -14,10 +14,17 @@ import msgspec
 from pawl.check.adapters.inventory.objects import BindingObject, RoleObject
 from pawl.check.adapters.kube_proxy import proxies
 from pawl.check.adapters.legacy_features import legacy_features
+from pawl.check.adapters.manifests.streams import documents_in
 from pawl.check.changelog.facts import ApiFacts
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.objects import ScanPage
+from pawl.core.adapters.kube.paths import object_path
+from pawl.core.formats.host_config.documents import document
+from pawl.core.formats.yaml_node import Node, size_limit_error
 from pawl.core.model.errors import PawlError
+from pawl.core.model.facts.cluster import Unread
+from pawl.core.model.facts.host_config import HostUse
+from pawl.core.model.kube.api_objects import ConfigMapPart
 from pawl.core.model.kube.kinds import PATHS
 
 _DEVICES = "/apis/resource.k8s.io"
@@ -49,7 +56,20 @@ async def api_facts(client: KubeClient) -> ApiFacts:
         dynamic_resources=devices,
         proxies=daemons,
         legacy_features=await legacy_features(client),
+        kubelet_config=await _kubelet_config(client),
     )
+
+
+async def _kubelet_config(client: KubeClient) -> HostUse:
+    path = object_path("kube-system", "ConfigMap", "kubelet-config")
+    where = "ConfigMap kube-system/kubelet-config"
+    try:
+        data = (await client.find(path, ConfigMapPart) or ConfigMapPart()).data or {}
+    except PawlError as error:
+        return HostUse(host=where, unread=(Unread(source="kubelet settings", why=str(error)),))
+    nodes = (n for n in documents_in(Node(data.get("kubelet", ""), 1)) if not size_limit_error(n))
+    documents = tuple(document(node, "kubelet", "config", "kubelet") for node in nodes)
+    return HostUse(host=where, documents=documents)
 
 
 async def _log_readers(client: KubeClient) -> tuple[str, ...] | None:

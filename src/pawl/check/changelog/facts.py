@@ -34,12 +34,14 @@ class ApiFacts:
             host. In kubeadm clusters, the hosts have no kube-proxy configuration files.
         legacy_features: The objects that use each in-tree volume plugin, such as "rbd", or the
             feature gate "IPv6DualStack". Volumes that a CSI driver has taken over are omitted.
+        kubelet_config: The configuration that `kubeadm join` gives a node, represented as a host.
     """
 
     log_readers: tuple[str, ...] | None = None
     dynamic_resources: bool | None = None
     proxies: tuple[HostUse, ...] | None = None
     legacy_features: Mapping[str, Sequence[str]] | None = None
+    kubelet_config: HostUse | None = None
 
 
 NO_API_FACTS = ApiFacts()
