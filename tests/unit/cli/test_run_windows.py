@@ -15,6 +15,8 @@ from pawl.app.launch import LOG_FILE, Launcher
 from pawl.cli.commands.run import run_in_windows
 from pawl.cli.main import main
 from pawl.cli.screen import RunScreen
+from pawl.core.model.durations import format_duration
+from pawl.core.scheduling.predict import wall_seconds
 from support.pki import credentials
 from support.sites import Site
 
@@ -32,7 +34,8 @@ def test_run_outside_its_window_explains_why_and_does_not_start(
     assert result.value.code == 1
     output = capsys.readouterr().err
     assert "waiting: " in output
-    assert "No window within a year is long enough: it is predicted to take 37 min" in output
+    duration = format_duration(wall_seconds(site.plan.steps))
+    assert f"No window within a year is long enough: it is predicted to take {duration}" in output
     assert site.journal.runs() == ()
 
 

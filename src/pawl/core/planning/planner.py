@@ -265,7 +265,7 @@ def _with_preflight(steps: list[Step]) -> tuple[Step, ...]:
         phase="preflight",
         action=Preflight(),
         why="Runs all checks again, because the cluster may have changed since planning.",
-        seconds=2.0,
+        seconds=Preflight.SECONDS,
     )
     return (
         first,

@@ -154,9 +154,7 @@ class ComponentAction(Action, frozen=True, kw_only=True):
 
     MUST_PERSIST = True
     STATIC_POD_SECONDS: ClassVar[float] = 10.0
-    """The additional seconds that the step takes if the component runs as a static pod. With three
-    control plane nodes on two cores, the whole step took 23 to 26 s for an etcd member, and 21 to
-    24 s for an API server."""
+    """The additional seconds that the step takes if the component runs as a static pod."""
 
     @property
     def component(self) -> str:

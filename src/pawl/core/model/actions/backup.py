@@ -10,7 +10,7 @@ class BackupEtcd(Action, frozen=True, kw_only=True, tag="backup-etcd"):
     """Save an etcd snapshot from the member on `host`, and verify the snapshot with a test
     restore."""
 
-    SECONDS = 1.0  # Measured for 126 MB: 0.9 s to save and 0.7 s to restore.
+    SECONDS = 12.0  # Measured: 12 to 14 s. Saving and restoring 126 MB takes only 1.6 s.
 
     host: Name
 

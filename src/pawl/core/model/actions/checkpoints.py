@@ -15,7 +15,7 @@ further upgrade step waits for it."""
 class Preflight(Action, frozen=True, kw_only=True, tag="preflight"):
     """Repeat all preflight checks against the live cluster, immediately before the first change."""
 
-    SECONDS = 1.0  # One full observation.
+    SECONDS = 14.0
     NON_DISRUPTIVE = True
 
 
@@ -69,6 +69,8 @@ class PointOfNoReturn(Gate, frozen=True, kw_only=True, tag="point-of-no-return")
     """Wait for an operator to approve a point of no return. `consequence` describes the rollback
     option that is lost after this step."""
 
+    SECONDS = 11.0  # For its checks, without the wait for the approval.
+
     approval: str
     consequence: str
 
@@ -77,5 +79,5 @@ class VerifyUpgrade(Action, frozen=True, kw_only=True, tag="verify"):
     """Verify that every component runs its target version and all temporary changes are
     reverted."""
 
-    SECONDS = 0.8
+    SECONDS = 11.0
     NON_DISRUPTIVE = True

@@ -16,7 +16,7 @@ class StageImages(Action, frozen=True, kw_only=True, tag="stage-images"):
         hosts: The hosts that need each image, by the image's short name, such as "coredns".
     """
 
-    SECONDS = 20.0
+    SECONDS = 60.0  # Measured: 62 to 81 s, including the staging of kubeadm.
     NON_DISRUPTIVE = True
 
     host: Name

@@ -53,8 +53,8 @@ class UpgradeNode(ComponentAction, frozen=True, kw_only=True, tag="upgrade-node"
             new kubelet may depend on it.
     """
 
-    SECONDS = 12.0
-    SECONDS_WITHOUT_DRAIN = 3.0
+    SECONDS = 22.0
+    SECONDS_WITHOUT_DRAIN = 13.0
     # The extra time if an API server restarts too. Such steps took 34 and 35 s without pods.
     API_SERVER_RESTART_SECONDS = 30.0
 
