@@ -88,7 +88,7 @@ def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Pa
     output = demo(tmp_path, "upgrade")
     for text in ("SIMULATED", "Points of no return", "The upgrade completed without incidents"):
         assert text in output
-    plan, _, run = output.partition("> preflight")
+    plan, _, run = output.partition("> Preflight")
     assert plan.count("PAWL-") == 1
     assert "shop/StatefulSet/redis (about" in plan
     assert "Announced downtime: shop/StatefulSet/redis" in run
@@ -169,7 +169,7 @@ def test_maintenance_is_not_mistaken_for_the_upgrade_before_it(sandbox: Path) ->
 
 
 def test_blocked_drain_scenario_reports_the_pdb_before_the_run(tmp_path: Path) -> None:
-    plan, _, _ = demo(tmp_path, "blocked-drain").partition("> preflight")
+    plan, _, _ = demo(tmp_path, "blocked-drain").partition("> Preflight")
     assert "PodDisruptionBudget shop/checkout" in plan
     assert versions(tmp_path) == ({NEW}, {NEW})
 

@@ -95,6 +95,7 @@ async def test_run_is_never_silent_for_more_than_15_seconds(output: str) -> None
         line for line in (out.getvalue() + err.getvalue()).splitlines() if "still running" in line
     ]
     assert any("does not respond yet (connection refused) (5" in line for line in heartbeats)
+    assert any("still running: etcd upgrade to 3.6.14 on etcd-" in line for line in heartbeats)
     if output == "json":
         assert all(json.loads(line)["event"] for line in out.getvalue().splitlines())
     else:

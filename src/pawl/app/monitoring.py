@@ -38,11 +38,12 @@ class _Monitor(Progress):
 
     def __init__(self, progress: Progress, clock: Clock, phase: str) -> None:
         self._progress, self._clock = progress, clock
+        self._plan: Plan | None = None
         self._view = run_state.RunState()
         self._phase, self._phase_started = phase, clock.now()
 
     def on_start(self, plan: Plan, done: frozenset[str]) -> None:
-        self._view = run_state.RunState()
+        self._view, self._plan = run_state.RunState(), plan
         self.enter("reading the cluster state", self._clock.now())
         self._progress.on_start(plan, done)
 
@@ -73,7 +74,7 @@ class _Monitor(Progress):
             await anyio.sleep(HEARTBEAT_SECONDS)
             now = self._clock.now()
             phase = f"{self._phase} ({format_duration(max(0.0, now - self._phase_started))})"
-            self._progress.heartbeat(now, current_activity(self._view, now) or phase)
+            self._progress.heartbeat(now, current_activity(self._view, now, self._plan) or phase)
 
 
 def _describe(event: AnyEvent) -> str:

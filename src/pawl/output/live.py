@@ -144,7 +144,7 @@ class PlainLines(Screen):
     """
 
     def __init__(self, plan: Plan, done: set[str], out: TextIO) -> None:
-        self._printer = LinePrinter(out)
+        self._plan, self._printer = plan, LinePrinter(out)
         self._started_at: float | None = None
         self._phases, self._phase = {s.id: f"{PHASES[s.phase]}, " for s in plan.steps}, ""
         self._remaining = RemainingTime(plan, done)
@@ -176,6 +176,7 @@ class PlainLines(Screen):
     def line(self, event: AnyEvent) -> str:
         """Format the next journal event as a line, or return "" if the event is not displayed."""
         self._remaining.event(event)
+        title = self._plan.title_of
         match event:
             case RunStarted():
                 verb = "resumed" if event.resumed else "started"
@@ -186,23 +187,24 @@ class PlainLines(Screen):
                 self._phase = self._phases.get(event.step, "")
                 self._current_wait.pop(event.step, None)
                 attempt = f" (attempt {event.attempt})" if event.attempt > 1 else ""
-                return f"> {event.step}{attempt}"
+                left = format_duration(self._remaining.seconds(event.at))
+                return f"> {title(event.step)}{attempt} [{self._phase}about {left} left]"
             case StepDone():
                 took = format_duration(event.at - self._started.get(event.step, event.at))
-                left = format_duration(self._remaining.seconds(event.at))
                 count = f"{len(self._remaining.done)}/{len(self._phases)}"
                 note = f": {event.note}" if event.note else ""
-                return f"  done in {took} [{count}, about {left} left] {event.step}{note}"
+                return f"  done in {took} [{count}] {title(event.step)}{note}"
             case StepFailed():
                 summary = event.why.partition("\n")[0]  # the run's last message has the rest
-                return f"! {event.step} failed: {summary}"
+                return f"! {title(event.step)} failed: {summary}"
             case Waiting():
                 kind = _DETAILS.sub("", event.why)
                 is_same = self._current_wait.get(event.step) == kind
                 if is_same or not self._waits[event.step, kind].is_due(event.at):
                     return ""
                 self._current_wait[event.step] = kind
-                return f"  {'' if event.why.startswith('waiting ') else 'waiting: '}{event.why}"
+                why = self._plan.with_title(event.step, event.why)
+                return f"  {'' if why.startswith('waiting ') else 'waiting: '}{why}"
             case Paused():
                 return f"  paused by {event.by}: {event.why}"
             case Resumed():
@@ -232,7 +234,7 @@ class LiveView(Screen):
     """
 
     def __init__(self, plan: Plan, done: set[str], console: Console) -> None:
-        self._steps = {step.id: step for step in plan.steps}
+        self._plan, self._steps = plan, {step.id: step for step in plan.steps}
         self._last_drain = {s.action.node: s.id for s in plan.steps if s.action.node}
         """The ID of the last step that drains each node."""
         self._remaining = RemainingTime(plan, done)
@@ -294,8 +296,9 @@ class LiveView(Screen):
                 if event.effect not in MOVES:
                     self._why.pop(event.step, None)
             case Waiting() if event.step not in self._started:
+                why = self._plan.with_title(event.step, event.why)
                 # Put a command on its own line, so that it is easy to copy.
-                self._wait = with_user_options(event.why).replace(": pawl ", ":\npawl ")
+                self._wait = with_user_options(why).replace(": pawl ", ":\npawl ")
             case Waiting() if "\n" in event.why:  # a log excerpt, which does not fit on one line
                 self._explained = event.why.partition("\n")[0]
                 self._print(Padding.indent(Text(event.why, "yellow"), 2))
@@ -311,13 +314,13 @@ class LiveView(Screen):
     def _end_step(self, event: StepDone | StepFailed) -> None:
         started = self._started.pop(event.step, None)  # None if an earlier process ran the step
         took = "" if started is None else format_duration(event.at - started)
-        step = self._steps.get(event.step)
+        step, title = self._steps.get(event.step), self._plan.title_of(event.step)
         if isinstance(event, StepFailed):
-            self._print(Text.assemble((f"✗ {event.step}", "red"), (f"  {took}", "dim")))
+            self._print(Text.assemble((f"✗ {title}", "red"), (f"  {took}", "dim")))
             if (reason := event.why.partition("\n")[0]) != self._explained:
                 self._print(Padding.indent(Text(reason, "red"), 2))
         elif step is None or not isinstance(step.action, StageBinaries):
-            self._print(Text.assemble(("✓ ", "green"), event.step, (f"  {took}", "dim")))
+            self._print(Text.assemble(("✓ ", "green"), title, (f"  {took}", "dim")))
 
     def _print(self, *permanent: RenderableType) -> None:
         """Redraw the updating progress lines, and print permanent output above them. A closed
@@ -362,7 +365,7 @@ class LiveView(Screen):
         status = (self._why.get(step) or self._effect.get(step, "")).partition("\n")[0]
         line = Text.assemble(
             cast(Text, self._spinner.render(time.monotonic())),
-            (f" {step}", "bold"),
+            (f" {self._plan.title_of(step)}", "bold"),
             (f"  {format_duration(round(seconds))}  ", "dim"),
             no_wrap=True,
             overflow="ellipsis",

@@ -51,6 +51,10 @@ def live_lines(view: LiveView) -> list[str]:
     return out.getvalue().splitlines()
 
 
+def titles(lines: list[str]) -> list[str]:
+    return [line[2:].partition("  ")[0] for line in lines]
+
+
 def test_live_view_has_one_line_per_active_step_and_truncates_only_its_status() -> None:
     view = LiveView(PLAN, set(), Console(file=io.StringIO()))
     steps = sorted(STAGING, key=len)[-5:]
@@ -58,11 +62,11 @@ def test_live_view_has_one_line_per_active_step_and_truncates_only_its_status() 
         view.event(StepStarted(at=5.0, run="r", step=step, attempt=1))
         view.progress(step, "waiting " * 30)
     *active, progress_bar = live_lines(view)
-    assert [line.split()[1] for line in active] == steps
+    assert titles(active) == [PLAN.title_of(s) for s in steps]
     assert all("waiting" in line for line in active)
     assert f"0/{len(PLAN.steps)} steps" in progress_bar
     view.event(StepDone(at=6.0, run="r", step=steps[0]))
-    assert [line.split()[1] for line in live_lines(view)[:-1]] == steps[1:]
+    assert titles(live_lines(view)[:-1]) == titles(active)[1:]
 
 
 def test_live_view_shows_a_long_status_below_the_only_active_step() -> None:
@@ -72,7 +76,7 @@ def test_live_view_shows_a_long_status_below_the_only_active_step() -> None:
     view.event(StepStarted(at=5.0, run="r", step=step, attempt=1))
     view.progress(step, why)
     title, *status, _ = live_lines(view)
-    assert step in title
+    assert PLAN.title_of(step) in title
     assert " ".join(line.strip() for line in status) == why
 
 
@@ -82,7 +86,7 @@ def test_live_view_fits_the_terminal_when_many_steps_are_active() -> None:
         view.event(StepStarted(at=5.0, run="r", step=step.id, attempt=1))
     view.event(StepDone(at=6.0, run="r", step="nodes/1.37.0/upgrade/worker-3"))
     *active, more, progress_bar = live_lines(view)
-    assert [line.split()[1] for line in active] == [s.id for s in PLAN.steps[:10]]
+    assert titles(active) == [s.title for s in PLAN.steps[:10]]
     assert more.strip() == "and 20 more in progress"
     assert "1/3 nodes" in progress_bar
     assert "Preflight: " in progress_bar
@@ -99,10 +103,10 @@ def test_live_view_leaves_a_line_for_each_ended_step_except_staging() -> None:
     view.event(StepFailed(at=7.0, run="r", step=STAGING[1], why="The disk is full."))
     view.event(StepDone(at=12.0, run="r", step=last))
     assert [line.rstrip() for line in out.getvalue().splitlines()] == [
-        f"✓ {first}",
-        f"✗ {STAGING[1]}  2 s",
+        "✓ Preflight checks",
+        "✗ Staging of etcd 3.6.14 on etcd-2  2 s",
         "  The disk is full.",
-        f"✓ {last}  7 s",
+        "✓ Final verification  7 s",
     ]
 
 

@@ -138,5 +138,7 @@ def _progress_message(plan: Plan, view: RunState) -> str:
         return view.waiting
     steps = [plan.step(s) for s in view.running if any(s == known.id for known in plan.steps)]
     if len(steps) > MAX_STEPS:
-        return f"{counted(len(steps), 'step', 'are')} running, including {steps[0].id}."
-    return " ".join(f"{s.id}: {s.why or STARTING}" for s in steps) or "Reading the cluster state."
+        return f"{counted(len(steps), 'step', 'are')} running, including {steps[0].title}."
+    return (
+        " ".join(f"{s.title}: {s.why or STARTING}" for s in steps) or "Reading the cluster state."
+    )

@@ -1,4 +1,41 @@
-"""Describes the changes that the journal records, for the progress display."""
+"""Describes steps and the changes that they make, for the progress display."""
+
+STEP_TITLES = {
+    "backup-etcd": "etcd snapshot",
+    "cancel-etcd-downgrade": "Cancellation of the etcd downgrade",
+    "check-rollback-readiness": "Rollback readiness check",
+    "converge-etcd": "etcd cluster version check",
+    "defragment-etcd": "etcd defragmentation on {0.host}",
+    "emulate-api-server": "API server rollback to {0.emulate} emulation on {0.host}",
+    "enable-etcd-downgrade": "Start of the etcd downgrade to {0.minor}",
+    "finalize-api-server": "API server finalization on {0.host}",
+    "install-add-on": "{0.workload} {change} to {0.new}",
+    "maintain-node": "Maintenance of {0.host}",
+    "move-etcd-leader": "etcd leadership transfer from {0.away_from}",
+    "point-of-no-return": "Point of no return",
+    "preflight": "Preflight checks",
+    "publish-template": "Template {change} to {0.target} in group {0.group}",
+    "renew-certificates": "Certificate renewal on {0.host}",
+    "replace-machine": "Replacement of {0.host} in group {0.group}",
+    "revert-kubeadm-config": "kubeadm-config rollback",
+    "set-add-on-images": "{0.workload} rollback",
+    "soak": "Soak period",
+    "stage-binaries": "Staging of {0.component} {0.version} on {0.host}",
+    "stage-images": "Image pull for {0.target}",
+    "uncordon-nodes": "Removal of cordons and taints",
+    "update-kubeadm-config": "kubeadm-config update",
+    "upgrade-add-ons": "kubeadm add-on upgrade",
+    "upgrade-api-server": "API server {change} to {0.target} on {0.host}",
+    "upgrade-api-server-and-etcd": "API server and etcd {change} on {0.host}",
+    "upgrade-control-plane-node": "Control plane node {change} to {0.target} on {0.host}",
+    "upgrade-controller": "{0.component} {change} to {0.target} on {0.host}",
+    "upgrade-etcd-member": "etcd {change} to {0.target} on {0.host}",
+    "upgrade-kube-proxy": "kube-proxy {change} to {0.target} on {0.host}",
+    "upgrade-node": "Node {change} to {0.target} on {0.node}",
+    "verify": "Final verification",
+    "verify-group": "Verification of group {0.group}",
+}
+"""The title of each kind of step. `0` is its action, and `change` is "upgrade" or "rollback"."""
 
 DESCRIPTIONS = {
     "add-to-balancer": "adding {} to the API load balancer",

@@ -17,6 +17,7 @@ import msgspec
 from pawl.core.model.actions import AnyAction
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.downtime import AnnouncedDowntime
+from pawl.core.model.effect_descriptions import STEP_TITLES
 from pawl.core.model.facts.cluster import ClusterState, Host, Node
 from pawl.core.model.facts.groups import PlannedGroup
 from pawl.core.model.facts.indexed import indexed
@@ -85,6 +86,13 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     estimate_source: EstimateSource = "default"
     rollback: RollbackPath = RollbackPath(name="none", description="")
     approval: str = ""
+
+    @property
+    def title(self) -> str:
+        """Return the step's name in progress output. Unlike the ID, it is not unique."""
+        change = "rollback" if self.id.startswith("rollback/") else "upgrade"
+        template = STEP_TITLES.get(self.action.kind, "{id}")
+        return template.format(self.action, change=change, id=self.id)
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
@@ -301,6 +309,16 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         if found is None:
             raise KeyError(step_id)
         return found
+
+    def title_of(self, step_id: str) -> str:
+        """Return a step's title, or its ID if the plan has no such step."""
+        step: Step | None = indexed(self, "steps").find("id", step_id)
+        return step.title if step else step_id
+
+    def with_title(self, step_id: str, message: str) -> str:
+        """Replace the step's ID at the start of a message with its title."""
+        first, _, rest = message.partition(" ")
+        return f"{self.title_of(step_id)} {rest}" if first == step_id else message
 
     def accepts(self, code: str, subject: str, uid: str = "") -> bool:
         """Return whether the plan contains a waiver for the finding with this code on exactly this
