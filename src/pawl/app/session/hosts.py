@@ -108,14 +108,13 @@ class HostSession(LocalSession):
     def runtime(self) -> Runtime:
         from pawl.core.adapters.hosts import StaticPods, Units
 
-        kind = StaticPods if self.config.layout.kind == "kubeadm" else Units
-        packages = bool(self.config.artifacts.containerd_packages)
-        return kind(
-            self.hosts,
-            self.config.layout,
-            self.config.policy.timeouts,
-            containerd_packages=packages,
-        )
+        config, balancer = self.config, self.config.load_balancer
+        arguments = self.hosts, config.layout, config.policy.timeouts
+        packages = bool(config.artifacts.containerd_packages)
+        if config.layout.kind != "kubeadm":
+            return Units(*arguments, containerd_packages=packages)
+        port = config.api.port if balancer and balancer.kind == "local" else 0
+        return StaticPods(*arguments, containerd_packages=packages, proxied_port=port)
 
     @cached_property
     def flag_validator(self) -> FlagValidator:

@@ -50,6 +50,8 @@ def disruption(host: str, state: ClusterState, config: Config) -> str:
             f"the proxy fails over, but {HTTP1_IMPACT}; while the server starts, "
             "some new connections stall or receive 403 Forbidden"
         )
+        if state.installed(host, API_SERVER).pod:
+            impact += ", unless pawl can make them fail over with a temporary iptables rule"
         is_endpoint = host == config.endpoint_host
         return f"api.endpoint is down during the restart; {impact}" if is_endpoint else impact
     failover = (  # measured with kube-vip: docs/project/benchmarks.md

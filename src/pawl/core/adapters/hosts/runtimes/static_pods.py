@@ -28,6 +28,7 @@ from pawl.core.adapters.hosts.runtimes.units import Units
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import FileChecksums
+from pawl.core.model.facts.flags import value_of
 from pawl.core.model.facts.images import image_of
 from pawl.core.model.packages import Capability
 from pawl.core.model.settings.layout import LayoutConfig
@@ -62,11 +63,13 @@ It polls /proc, because each `crictl` call takes CPU time from the component tha
 HASH_RUNNING_BINARY = hashing.DIGEST + _CRICTL + scripts.load("hash_pod_binary")
 """A script that hashes a pod's running binary through /proc, regardless of the image tag."""
 IN_CONTAINER = hashing.DIGEST + _CRICTL + scripts.load("hash_pod_files")
+REJECT_UNTIL_AUTHORIZING = scripts.load("reject_until_authorizing")
 
 
 class StaticPods:
     """Manages the components that run as static pods. Operations on systemd units, such as the
-    kubelet, are delegated to `Units`."""
+    kubelet, are delegated to `Units`. `proxied_port` is the API server port if node-local proxies
+    connect to it without a readiness check, and otherwise 0."""
 
     def __init__(
         self,
@@ -75,7 +78,9 @@ class StaticPods:
         timeouts: TimeoutConfig,
         *,
         containerd_packages: bool = False,
+        proxied_port: int = 0,
     ) -> None:
+        self._proxied_port = proxied_port
         self._hosts = hosts
         self._layout = layout
         self._timeouts = timeouts
@@ -257,7 +262,10 @@ class StaticPods:
     async def _restore_manifest(self, host: str, component: str, epoch: int, which: str) -> None:
         path = self._layout.manifest_of(component)
         if text := await self._hosts.read_file(host, self._saved_manifest_path(component, which)):
-            await self._require_verified_image(host, Manifest(text, component))
+            manifest = Manifest(text, component)
+            await self._require_verified_image(host, manifest)
+            if self._proxied_port and component == "kube-apiserver":
+                await self._reject_until_authorizing(host, manifest, epoch)
         ended = self._exited_at.pop((host, component), 0.0)
         await asyncio.sleep(max(0.0, ended + POD_CLEANUP_SECONDS - time.monotonic()))
         await self._hosts.guarded(host, epoch, "start-pod", component, path, which)
@@ -265,6 +273,12 @@ class StaticPods:
             raise StepFailed(
                 f"the kubelet on {host} did not start {component} within {START_SECONDS:g} s."
             )
+
+    async def _reject_until_authorizing(self, host: str, manifest: Manifest, epoch: int) -> None:
+        """Reject remote connections while the API server starts, if it listens on loopback."""
+        if value_of(manifest.flags, "--bind-address") in (None, "0.0.0.0", "::"):
+            port = str(self._proxied_port)
+            await self._hosts.guarded(host, epoch, "script", REJECT_UNTIL_AUTHORIZING, port)
 
     async def _wait_for_container(
         self, host: str, component: str, *, runs: bool, seconds: float
