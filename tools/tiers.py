@@ -144,7 +144,7 @@ SHARDS = {
         newest=False,
     ),
     "gitops": Tier(
-        "A merge that replaces every machine, with a killed CI job",
+        "A merge that replaces every machine, and its `git revert`, with killed CI jobs",
         exclusive_labs=_labs("gitops_cluster"),
         artifacts="cluster",
         newest=False,
