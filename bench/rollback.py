@@ -208,6 +208,8 @@ def upgrade_with_rollbacks(path: Path, after: re.Pattern[str]) -> bool:
             expected = expected | {
                 k: v for k, v in versions_after[name].items() if k[0] == "kube-apiserver"
             }
+        if "etcd" not in option.path.description:
+            expected = expected | {k: v for k, v in versions_after[name].items() if "etcd" in k[0]}
         if not roll_back(path, name, selection, expected):
             return False
 

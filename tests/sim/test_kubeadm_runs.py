@@ -38,8 +38,8 @@ async def test_kubeadm_cluster_is_upgraded_with_safe_static_pod_restarts() -> No
     cluster = SimCluster(kubeadm=True)
     plan = build_plan(cluster, FULL_UPGRADE)
     kubelets = [s.action for s in plan.steps if isinstance(s.action, UpgradeNode)]
-    assert [a.node for a in kubelets][:3] == ["cp-3", "cp-1", "cp-2"], (
-        "the etcd leader should be last"
+    assert [a.node for a in kubelets][:3] == ["cp-1", "cp-3", "cp-2"], (
+        "the last etcd member should be first, and the etcd leader last"
     )
     assert [a.kubeadm for a in kubelets] == ["apply", *["node"] * 5]
     assert kubelets[0].restarts[:2] == ("etcd", "kube-apiserver")
@@ -269,9 +269,9 @@ async def test_plan_counts_the_restarts_of_each_static_pod() -> None:
     assert result.outcome == "done", result.why
     assert plan.restarts == {
         "etcd": 2,
-        "kube-apiserver": 3,
-        "kube-controller-manager": 3,
-        "kube-scheduler": 3,
+        "kube-apiserver": 2,
+        "kube-controller-manager": 2,
+        "kube-scheduler": 2,
     }
 
 
@@ -360,7 +360,7 @@ def test_interrupted_run_leaves_no_static_pod_stopped(target: Target) -> None:
         plan = build_plan(cluster, target)
         kind, pod = ("upgrade-control-plane-node", "kube-scheduler")
         if target.etcd:
-            kind, pod = ("upgrade-etcd-member", "kube-apiserver")
+            kind, pod = ("upgrade-api-server-and-etcd", "kube-apiserver")
         host = next(s.action.location for s in plan.steps if s.action.kind == kind)
 
         def interrupt(world: World) -> None:

@@ -132,11 +132,9 @@ async def step_by_step(cluster: SimCluster, plan: Plan) -> AsyncIterator[list[st
     raise AssertionError(f"the run never gets beyond {plan.steps[passed].id}")
 
 
-def with_servers_of(then: Components, nearer: Components) -> Components:
-    """Return the versions in `then`, with the API server versions taken from `nearer`."""
-    return {r for r in then if r[0] != "kube-apiserver"} | {
-        r for r in nearer if r[0] == "kube-apiserver"
-    }
+def with_versions_of(component: str, then: Components, nearer: Components) -> Components:
+    """Return the versions in `then`, with those of one component taken from `nearer`."""
+    return {r for r in then if r[0] != component} | {r for r in nearer if r[0] == component}
 
 
 def before_part(plan: Plan, step: str) -> str:
@@ -171,7 +169,9 @@ def test_every_rollback_path_restores_the_expected_versions_after_every_step(nam
                 kept = before_part(plan, way.to_step) if way.restores else way.to_step
                 expected = versions_after[kept]
                 if "API servers keep their version" in way.path.description:
-                    expected = with_servers_of(expected, nearer)
+                    expected = with_versions_of("kube-apiserver", expected, nearer)
+                if not way.restores and "etcd" not in way.path.description:
+                    expected = with_versions_of("etcd", expected, nearer)
                 if way.restores and "etcd" in cluster.world.groups:
                     # pawl rolls back the workers, and prints the procedure for the rest.
                     assert {r for r in expected if r[0] == "kubelet"} <= results[key], (steps, way)

@@ -93,7 +93,7 @@ async def _revert(
         hop = minor_of([*step.id.split("/"), ""][1])  # A run can span several minor versions.
         return hop is not None and hop <= Minor.parse(desired["kubernetes"])
 
-    changes = list(steps_to_undo(options.plan.steps, options.view, options.state))
+    changes = list(steps_to_undo(options.plan, options.plan.steps, options.view, options.state))
     position = {"": -1} | {step.id: n for n, step in enumerate(options.plan.steps)}
     kept = max((position[s.id] for s, _ in changes if is_kept(s)), default=-1)
     changes = [(step, rollback) for step, rollback in changes if not is_kept(step)]

@@ -28,6 +28,7 @@ from pawl.core.model.actions import (
     UpgradeNode,
 )
 from pawl.core.model.actions.action import Action
+from pawl.core.model.actions.control_plane_node import included_member
 from pawl.core.model.actions.etcd_member import EtcdMemberAction
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
@@ -318,7 +319,7 @@ def _start_blocker(
         return f"{unread[0].source} could not be read ({unread[0].why})."
     if action.NON_DISRUPTIVE:
         return None
-    if isinstance(action, EtcdMemberAction):
+    if isinstance(action, EtcdMemberAction) or included_member(action):
         why = quorum.stop_blocker(state, action.host)
         if why:
             return why

@@ -21,18 +21,19 @@ HTTP1_IMPACT = "a request on a persistent HTTP/1.1 connection can fail when the 
 """HTTP/1.1 has no GOAWAY, and no API server flag prevents this (docs/project/benchmarks.md)."""
 
 
-def in_upgrade_order(state: ClusterState) -> list[ApiServer]:
+def in_upgrade_order(state: ClusterState, last: str = "") -> list[ApiServer]:
     """Return the API servers in upgrade order. Servers that are not ready or whose upgrade was
     interrupted come first.
 
     The holder of the virtual IP comes last, so that the address fails over only once, to a server
-    that is already upgraded.
+    that is already upgraded. Otherwise, the server on the host `last` does.
     """
     return sorted(
         state.api_servers,
         key=lambda a: (
             a.ready and state.in_balancer(a.host),
             state.holds_address(a.host),
+            a.host == last,
             a.host,
         ),
     )

@@ -23,6 +23,7 @@ that server, instead of a `FinalizeApiServer` step (see
 from __future__ import annotations
 
 from pawl.core.model.actions import (
+    ConvergeEtcd,
     FinalizeApiServer,
     PointOfNoReturn,
     RenewCertificates,
@@ -46,6 +47,7 @@ from pawl.core.planning.control_plane_nodes import (
 )
 from pawl.core.planning.control_plane_rollback import roll_back_control_plane
 from pawl.core.planning.draft import FINALIZE_APPROVAL, ROLLBACK_CAVEAT, STAGE_DESCRIPTION, Draft
+from pawl.core.planning.etcd import add_api_server_upgrade, transfer_leadership
 from pawl.core.planning.kubeadm import plan_config_update
 from pawl.core.planning.nodes import stage_nodes_early
 from pawl.core.preflight import canary, interrupted, renewal, skew
@@ -207,7 +209,7 @@ def _plan_canary(draft: Draft, target: Version) -> None:
 
 
 def _upgrade_all(draft: Draft, target: Version, emulate: str) -> None:
-    for server in in_upgrade_order(draft.state):
+    for server in in_upgrade_order(draft.state, draft.last_member):
         current = version_of(API_SERVER, server, draft.state)
         if current is None or current <= target:
             _renew(draft, server, target)
@@ -233,8 +235,8 @@ def _upgrade_api_server(draft: Draft, server: ApiServer, target: Version, emulat
     served = effective_api_server_minor(server, draft.state)
     if current == target and served is not None and served < target.minor_line:
         emulate = str(served)  # Already upgraded; only finalization remains.
-    draft.add(
-        f"control-plane/{target}/upgrade/{server.host}",
+    add_api_server_upgrade(
+        draft,
         UpgradeApiServer(
             host=server.host,
             source=str(current) if current else "",
@@ -245,8 +247,14 @@ def _upgrade_api_server(draft: Draft, server: ApiServer, target: Version, emulat
         "or store new APIs yet."
         if emulate
         else "Restarts the API server with the new binary.",
-        disruption=disruption(server.host, draft.state, draft.config),
+        etcd_version=None if server.host == draft.last_member else _new_etcd(draft, target),
     )
+
+
+def _new_etcd(draft: Draft, hop: Version) -> Version | None:
+    """Return the release of a new etcd minor version that this hop also installs, if any."""
+    is_shared = draft.last_member and hop == Version.parse(draft.target.kubernetes)
+    return draft.etcd_with_kubelets if is_shared else None
 
 
 def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: set[str]) -> None:
@@ -263,6 +271,9 @@ def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: s
     predicted, but it is not the host that lost the address at the end of that round. That host goes
     first, so that the address can fail over to a finalized host. With three servers, the address
     then moves 1.25 times on average, compared with 1.9 times if that host goes last.
+
+    The host of `draft.last_member` precedes all others, so that every etcd member is upgraded
+    before any API server serves the new version.
     """
 
     def leads(host: str) -> bool:
@@ -270,11 +281,19 @@ def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: s
             combined_restart_node(draft, host, target)
         )
 
+    etcd, etcd_consequence = _new_etcd(draft, target), ""
+    if etcd:
+        transfer_leadership(draft, f"control-plane/{target}", draft.last_member, etcd)
+        etcd_consequence = (
+            f" etcd's cluster version becomes {etcd.minor_line}, and only an online downgrade "
+            "reverts that."
+        )
     emulating = [
         a
         for a in sorted(
             draft.state.api_servers,
             key=lambda a: (
+                a.host == draft.last_member,
                 a.host in previous_vip_holders,
                 not draft.state.holds_address(a.host),
                 not leads(a.host),
@@ -298,7 +317,8 @@ def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: s
             f"control-plane/{target}/soak",
             condition=guards,
             why=f"Monitors the cluster. While all API servers emulate {old}, they can be rolled "
-            "back to the old binary.",
+            "back to the old binary." + (" The same applies to etcd." if etcd else ""),
+            at_least=draft.config.policy.soak.etcd if etcd else 0.0,
         )
         add_point_of_no_return(
             draft,
@@ -306,13 +326,20 @@ def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: s
             PointOfNoReturn(
                 approval=FINALIZE_APPROVAL,
                 consequence=f"After this step, the API servers serve and store "
-                f"{target.minor_line} APIs. {ROLLBACK_CAVEAT}",
+                f"{target.minor_line} APIs. {ROLLBACK_CAVEAT}{etcd_consequence}",
                 condition=guards,
             ),
+            prefer=draft.last_member,  # Its old binary can restore its own snapshots.
         )
     for server in emulating:
         if node := combined_restart_node(draft, server.host, target):
             finalize_with_kubelet(draft, server, node, target)
+            if etcd and server.host == draft.last_member:
+                draft.add(
+                    f"control-plane/{target}/converge-etcd",
+                    ConvergeEtcd(minor=str(etcd.minor_line)),
+                    why="Waits until all etcd members report the new cluster version.",
+                )
             continue
         draft.add(
             f"control-plane/{target}/finalize/{server.host}",

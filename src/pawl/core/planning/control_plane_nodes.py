@@ -116,8 +116,8 @@ def finalize_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: V
         ),
         why=f"{draft.drain_verb(node.name)} the node and, {when}, upgrades the kubelet and the "
         "controllers"
-        f"{f', upgrades etcd to {etcd}' if member else ''} and ends the API server's emulation, so "
-        f"it serves {target.minor_line}.",
+        f"{f', upgrades etcd to {etcd}' if member and etcd_version != etcd else ''} and ends the "
+        f"API server's emulation, so it serves {target.minor_line}.",
         disruption=disruption(draft, node, restarts),
     )
 

@@ -16,6 +16,7 @@ from pawl.core.model.facts.effective_version import effective_api_server_minor
 from pawl.core.model.version import Version
 from pawl.core.planning.api_server_stops import API_SERVER, disruption, in_upgrade_order
 from pawl.core.planning.draft import Draft
+from pawl.core.planning.etcd import add_api_server_upgrade
 from pawl.core.planning.kubeadm import plan_config_revert
 from pawl.core.preflight import skew
 from pawl.core.preflight.versions import version_of
@@ -111,12 +112,9 @@ def _roll_back_api_servers(draft: Draft, state: ClusterState, to: Versions) -> N
         if current == target and action.is_complete(draft.state):
             continue
         draft.stage("control-plane", server.host, API_SERVER, target)
-        draft.add(
-            f"control-plane/{target}/upgrade/{server.host}",
-            action,
-            why="Restarts the API server with the old binary.",
-            disruption=disruption(server.host, draft.state, draft.config),
-        )
+        if etcd := to.get(("etcd", server.host)):
+            draft.stage("control-plane", server.host, "etcd", etcd)
+        add_api_server_upgrade(draft, action, "Restarts the API server with the old binary.", etcd)
 
 
 def _roll_back_controller(

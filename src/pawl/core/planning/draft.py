@@ -85,6 +85,11 @@ class Draft:
     """The concurrency limit of each worker pool that the plan changes."""
     etcd_with_kubelets: Version | None = None
     """The etcd version to upgrade each member to in the same step as its host's kubelet."""
+    last_member: str = ""
+    """If `etcd_with_kubelets` is a new minor version, the only host whose member is upgraded with
+    its kubelet. The other members are upgraded with their API servers, before the soak."""
+    minimum_etcd: Version | None = None
+    """The oldest etcd release that the target Kubernetes version supports, if known."""
     before_soak: tuple[str, ...] | None = None
     """The IDs of the last steps before the etcd soak. Steps that may run during the soak depend
     only on these steps."""
@@ -227,10 +232,14 @@ class Draft:
             self.state = api_server_stops.with_shutdown_settings(self.state, action.host, settings)
 
     def soak_control_plane(
-        self, step_id: str, why: str, condition: CheckpointCondition | None = None
+        self,
+        step_id: str,
+        why: str,
+        condition: CheckpointCondition | None = None,
+        at_least: float = 0.0,
     ) -> None:
         """Add one of the two soaks of a hop, which share `policy.soak.control_plane` equally."""
-        seconds = self.config.policy.soak.control_plane / 2
+        seconds = max(at_least, self.config.policy.soak.control_plane / 2)
         self.add(
             step_id, Soak(scope="control-plane", seconds=seconds, condition=condition), why=why
         )

@@ -14,6 +14,10 @@ Each hop runs in this order:
 If all members are static pods whose kubelets are also upgraded, a patch release needs no separate
 rolling upgrade. A patch release can be rolled back at any time, so each member is upgraded during
 the restart that the kubelet upgrade causes anyway.
+
+The last minor version hop of stacked etcd can share the API servers' restarts, soak and approval
+(`_shares_api_server_stops`). All members but one are upgraded when their API servers start to
+emulate the old version. The last one is upgraded before the first API server ends its emulation.
 """
 
 from __future__ import annotations
@@ -26,6 +30,7 @@ from pawl.core.model.actions import (
     MoveEtcdLeader,
     PointOfNoReturn,
     Soak,
+    UpgradeApiServer,
     UpgradeEtcdMember,
 )
 from pawl.core.model.actions.checkpoints import CheckpointCondition
@@ -36,11 +41,16 @@ from pawl.core.model.facts.flags import parse_bool
 from pawl.core.model.plan import Phase
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.planning import groups
-from pawl.core.planning.api_server_stops import API_SERVER, QUORUM_LOST, with_api_server_impact
+from pawl.core.planning.api_server_stops import (
+    API_SERVER,
+    QUORUM_LOST,
+    disruption,
+    with_api_server_impact,
+)
 from pawl.core.planning.backups import add_point_of_no_return, back_up
 from pawl.core.planning.control_plane_nodes import combined_restart_node
-from pawl.core.planning.draft import STAGE_DESCRIPTION, Draft
-from pawl.core.preflight import etcd
+from pawl.core.planning.draft import FINALIZE_APPROVAL, STAGE_DESCRIPTION, Draft
+from pawl.core.preflight import etcd, skew
 from pawl.core.preflight.versions import mixed_direction_blocker, version_of
 
 ABORTS_REQUESTS_ON_STOP = Minor(3, 4)
@@ -123,6 +133,11 @@ def plan_etcd(draft: Draft) -> None:
         _stage(draft, _members_to_upgrade(draft, target), target)
         return
     for hop in path or (target,):
+        todo = _members_to_upgrade(draft, hop)
+        if hop == target and _shares_api_server_stops(draft, todo, target):
+            _stage_and_back_up(draft, todo, target)
+            draft.etcd_with_kubelets, draft.last_member = target, todo[-1].host
+            return
         _hop(draft, hop)
     for group in (g for g in state.groups if g.role == "etcd"):
         # The last new machine can be healthy but unverified. This step completes its replacement.
@@ -148,13 +163,74 @@ def _upgrades_with_kubelets(draft: Draft, target: Version) -> bool:
     )
 
 
+def _shares_api_server_stops(draft: Draft, todo: list[EtcdMember], target: Version) -> bool:
+    """Return whether the members in `todo` can move to a new minor version during the two restarts
+    of their API servers.
+
+    The last API server emulates the old Kubernetes version on the old etcd, so its new binary must
+    support that release. Until finalization, both components can return to their old binaries.
+    """
+    state, approvals = draft.state, draft.config.policy.approvals
+    if not (todo and draft.target.kubernetes and draft.includes("control-plane")):
+        return False
+    kubernetes, minimum = Version.parse(draft.target.kubernetes), draft.minimum_etcd
+    previous = kubernetes.minor_line + -1
+    servers = {a.host: version_of(API_SERVER, a, state) for a in state.api_servers}
+
+    def can_share(member: EtcdMember) -> bool:
+        source = version_of("etcd", member, state)
+        return (
+            member.healthy
+            and source is not None
+            and minimum is not None
+            and source >= minimum
+            and source.minor_line < target.minor_line
+            and not etcd.downgrade_blocker(target.minor_line, source)
+            and {"etcd", API_SERVER} <= set(stacked.static_pods_of(member.host, state))
+            and stacked.is_only_etcd_endpoint(member.host, state)
+        )
+
+    return (
+        len(state.voters) > 2
+        and state.etcd_access
+        and all(g.role == "worker" for g in state.groups)
+        and (FINALIZE_APPROVAL in approvals or LAST_MEMBER not in approvals)
+        and skew.api_range(state) == (previous, previous)
+        and all(v is not None and v <= kubernetes for v in servers.values())
+        and all(servers.get(m.host) != kubernetes for m in todo[:-1])
+        and combined_restart_node(draft, todo[-1].host, kubernetes) is not None
+        and all(map(can_share, todo))
+    )
+
+
+def add_api_server_upgrade(
+    draft: Draft, action: UpgradeApiServer, why: str, etcd_version: Version | None
+) -> None:
+    """Add the step that changes an API server's binary. If `etcd_version` is set, the step also
+    moves the etcd member on that host to this version."""
+    host, risk = action.host, ""
+    member = draft.state.member(host)
+    source = version_of("etcd", member, draft.state) if member else None
+    if etcd_version and source and source != etcd_version:
+        change = UpgradeEtcdMember(host=host, source=str(source), target=str(etcd_version))
+        action, risk = action.with_member(change), _REDUCED_TOLERANCE_RISK
+        why += f" While it is stopped, the local etcd member restarts with {etcd_version}."
+    draft.add(
+        f"control-plane/{action.target}/upgrade/{host}",
+        action,
+        why=why,
+        risk=risk,
+        disruption=disruption(host, draft.state, draft.config),
+    )
+
+
 def complete_etcd(draft: Draft) -> None:
     """Add the etcd upgrade steps that remain to be done after the kubelets on the control plane
     nodes have been upgraded."""
     target = draft.etcd_with_kubelets
     if target and _members_to_upgrade(draft, target):
         _hop(draft, target)  # An API server was finalized without its kubelet.
-    elif target:
+    elif target and not draft.last_member:
         _converge(draft, target, keep=True, phase="control-plane")
 
 
@@ -207,7 +283,11 @@ def _stage_and_back_up(draft: Draft, todo: list[EtcdMember], target: Version) ->
     )
 
 
-def _transfer_leadership(draft: Draft, leader: EtcdMember, target: Version) -> None:
+def transfer_leadership(draft: Draft, base: str, host: str, target: Version) -> None:
+    """Add a step that moves leadership to a member that runs `target`, if `host` is the leader."""
+    leader = draft.state.leader
+    if leader is None or leader.host != host or len(draft.state.voters) == 1:
+        return
     upgraded = tuple(
         sorted(
             m.host
@@ -216,7 +296,7 @@ def _transfer_leadership(draft: Draft, leader: EtcdMember, target: Version) -> N
         )
     )
     draft.add(
-        f"etcd/{target}/move-leader/{leader.host}",
+        f"{base}/move-leader/{leader.host}",
         MoveEtcdLeader(away_from=leader.host, prefer=upgraded),
         why="Transfers leadership to a member that already runs the target version. Stopping the "
         "leader without a transfer can stall all writes for 7 s.",
@@ -256,9 +336,7 @@ def _hop(draft: Draft, target: Version) -> None:
             disruption=_disruption(draft, member),
         )
     last = todo[-1]
-    leader = draft.state.leader
-    if leader is not None and leader.host == last.host and not single:
-        _transfer_leadership(draft, leader, target)
+    transfer_leadership(draft, base, last.host, target)
     if minor_hop:
         _add_soak_and_approval(draft, last, target, single=single)
     draft.add(
@@ -386,9 +464,7 @@ def _restart_each(draft: Draft, todo: list[EtcdMember], target: Version, why: st
     """Add a step for each etcd member that restarts it at version `target`, first transferring
     leadership to another member if necessary."""
     for member in todo:
-        leader = draft.state.leader
-        if leader is not None and leader.host == member.host and len(draft.state.voters) > 1:
-            _transfer_leadership(draft, leader, target)
+        transfer_leadership(draft, f"etcd/{target}", member.host, target)
         draft.add(
             f"etcd/{target}/upgrade/{member.host}",
             _upgrade_action(draft, member, target),

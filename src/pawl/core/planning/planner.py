@@ -53,6 +53,7 @@ from pawl.core.preflight.access_gaps import access_gaps
 from pawl.core.preflight.checks.access import NO_UPGRADE_METHOD
 from pawl.core.preflight.checks.etcd_store import USER_AUTHENTICATION
 from pawl.core.preflight.connectivity import connection_failure
+from pawl.core.preflight.default_etcd import MINIMUM, required
 from pawl.core.preflight.deletions import planned_group
 from pawl.core.preflight.excluded_workers import exclude, workers_of
 from pawl.core.preflight.plan_evidence import PlanEvidence
@@ -160,6 +161,8 @@ def plan(
     )
     if evidence and evidence.kubeadm:
         draft.kubeadm_flags = evidence.kubeadm.extra_args.get("kube-apiserver", ())
+    if target.kubernetes:
+        draft.minimum_etcd = required(data, MINIMUM, Minor.parse(target.kubernetes))
     validate_selected_nodes(draft)
     _steps(draft)
     if target.confirm_nodes:

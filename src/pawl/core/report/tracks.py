@@ -8,6 +8,7 @@ import msgspec
 
 from pawl.core.model.actions import (
     ReplaceMachine,
+    UpgradeApiServerAndEtcd,
     UpgradeControlPlaneNode,
 )
 from pawl.core.model.actions.action import Action, ComponentAction
@@ -115,6 +116,9 @@ def versions_after(action: Action) -> Iterator[ComponentVersion]:
             yield action.component, action.location, action.target
             for change in action.changes:
                 yield from versions_after(change)
+        case UpgradeApiServerAndEtcd():
+            yield from versions_after(action.member)
+            yield from versions_after(action.with_member(None))
         case ComponentAction():
             yield action.component, action.location, _version_label(action.target, action.emulate)
         case ReplaceMachine():  # The successor continues the track of the old machine.

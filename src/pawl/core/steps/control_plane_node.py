@@ -6,7 +6,8 @@ only runs its configuration phases; pawl edits the static pod manifests itself.
 The static pods stop under the old kubelet and start under the new one, so each restarts only once.
 After a crash, the next attempt observes which components are running and which versions are
 selected, and continues from there. If the new kubelet or any pod fails to start, the whole node is
-rolled back, so that no component is newer than the local API server.
+rolled back, so that no component is newer than the local API server. The last member of an etcd
+minor version upgrade keeps its new version if it has already raised the cluster version.
 """
 
 from __future__ import annotations
@@ -20,15 +21,26 @@ from pawl.core.engine import gate
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Context, Interrupted, WaitTimeout
 from pawl.core.model.actions import UpgradeControlPlaneNode
+from pawl.core.model.actions.control_plane_node import included_member
 from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.binaries import HostComponent
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.plural import counted
-from pawl.core.steps import api_server, binaries, component, nodes, staging, static_pods
+from pawl.core.steps import (
+    api_server,
+    binaries,
+    component,
+    etcd_health,
+    nodes,
+    staging,
+    startup,
+    static_pods,
+    v2_store,
+)
 from pawl.core.steps.control_plane_checks import SERVING, serving_blocker
-from pawl.core.steps.etcd_health import peer_blocker
+from pawl.core.steps.etcd_member import old_binary_blocker
 from pawl.core.steps.executors import performs
 from pawl.core.steps.node_checks import is_drained
 from pawl.core.steps.reachability import wait_for_host
@@ -49,6 +61,8 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
     host, pods = action.host, action.restarts
     before = await wait_for_host(ctx, host)
     new, old = _pod_configurations(ctx, action, before)
+    member = included_member(action)
+    last_member = member if member and member.is_minor_upgrade else None
     kubelet = component.Upgrade(
         ctx, action, parts=NODES | static_pods.PARTS, timeout=ctx.timeouts.node_ready
     )
@@ -63,6 +77,9 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
     while await kubelet.needs_stop() or (kubelet.installed.up and _has_old_manifest(ctx, action)):
         await kubelet.prepare()
         await _stage_images(ctx, action)
+        if last_member and ctx.state.installed(host, "etcd").up:
+            await startup.require_restartable(ctx, host, restarted=("etcd",))
+            await v2_store.require_empty(ctx, host, last_member.target)
         if is_untouched:
             await gate.require(ctx, partial(is_drained, ctx, action))
         await _install_kubelet_package(ctx, action)
@@ -74,6 +91,9 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
     servers = [name for name in pods if name not in CONTROLLERS]
     try:
         await kubelet.start()
+        if last_member:  # Verify its data before the API server serves it.
+            await static_pods.start_pods(ctx, host, ("etcd",))
+            await etcd_health.wait_until_caught_up(ctx, host)
         await static_pods.start_pods(ctx, host, servers)
         rejoined = await _rejoin_early(ctx, action, servers)
         await static_pods.start_pods(ctx, host, [name for name in pods if name in CONTROLLERS])
@@ -83,6 +103,11 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
             await _stage_images(ctx, action)
             await _drain_for_rollback(ctx, host)
             await static_pods.stop_pods(ctx, host, pods, has_failed=True)
+            if last_member:
+                state = await etcd_health.observe_members(ctx)
+                if reason := old_binary_blocker(host, last_member.source, state):
+                    ctx.waiting(f"etcd on {host} is not rolled back: {reason}")
+                    del old.versions["etcd"], old.flags["etcd"]
             await _write_manifests(ctx, action, old)
             await kubelet.restart_previous()
             await static_pods.start_pods(ctx, host, pods)
@@ -136,6 +161,8 @@ def _pod_configurations(
     """Return the configuration of the static pods for the upgrade, and for its rollback."""
     etcd = host.component("etcd")
     targets = {change.component: change.target for change in action.changes}
+    sources = {change.component: change.source for change in action.changes}
+    etcd_source = sources.get("etcd") or etcd.version
     etcd_target = targets.get("etcd", etcd.version)
     emulated = api_server.previous_emulation_of(ctx, host)
     new = PodConfiguration(
@@ -146,10 +173,10 @@ def _pod_configurations(
         },
     )
     old = PodConfiguration(
-        versions={change.component: change.source for change in action.changes},
+        versions=sources,
         flags={
             api_server.COMPONENT: partial(flags.with_emulation, minor=emulated),
-            "etcd": partial(etcd_flags.for_rollback, etcd.version, etcd.flags),
+            "etcd": partial(etcd_flags.for_rollback, etcd_source, etcd.flags),
         },
     )
     return new, old
@@ -184,7 +211,9 @@ async def _install_kubelet_package(ctx: Context, action: UpgradeControlPlaneNode
     """
 
     async def blocker() -> str | None:
-        if "etcd" in action.restarts and (reason := await peer_blocker(ctx, action.host)):
+        if "etcd" in action.restarts and (
+            reason := await etcd_health.peer_blocker(ctx, action.host)
+        ):
             return reason
         return serving_blocker(action.host, await ctx.observe(parts=SERVING))
 

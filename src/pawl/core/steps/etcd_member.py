@@ -12,7 +12,7 @@ from functools import partial
 
 from pawl.core.engine import gate
 from pawl.core.engine.context import Context, WaitTimeout
-from pawl.core.model.actions import DefragmentEtcd, UpgradeEtcdMember
+from pawl.core.model.actions import DefragmentEtcd, UpgradeApiServerAndEtcd, UpgradeEtcdMember
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts.cluster import ClusterState
@@ -41,6 +41,21 @@ async def upgrade_etcd_member(action: UpgradeEtcdMember, ctx: Context) -> str:
     if with_api_server:
         await api_server.start_and_rejoin(ctx, host)
     return f"etcd member {host} runs {action.target} with its original data."
+
+
+@performs(UpgradeApiServerAndEtcd)
+async def upgrade_api_server_and_etcd(action: UpgradeApiServerAndEtcd, ctx: Context) -> str:
+    """Stop an API server, upgrade its etcd member, and start the server with its new binary.
+
+    Only the component that fails is rolled back. If that is etcd, the engine restores the server.
+    """
+    if (await wait_for_host(ctx, action.host)).component(api_server.COMPONENT).up:
+        timeout = ctx.timeouts.apiserver_ready
+        await component.Upgrade(ctx, action, parts=SERVING, timeout=timeout).prepare()
+    await _restart(ctx, action.member, with_api_server=True)
+    await etcd_health.wait_until_caught_up(ctx, action.host)
+    note = await api_server.upgrade_api_server(action, ctx)
+    return f"{note} Its etcd member runs {action.member.target} with its original data."
 
 
 async def _restart(ctx: Context, action: UpgradeEtcdMember, with_api_server: bool) -> None:

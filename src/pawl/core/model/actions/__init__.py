@@ -13,7 +13,12 @@ from typing import get_args
 
 from pawl.core.model.actions.action import Action
 from pawl.core.model.actions.add_ons import InstallAddOn, SetAddOnImages, UpgradeAddOns
-from pawl.core.model.actions.api_server import EmulateApiServer, FinalizeApiServer, UpgradeApiServer
+from pawl.core.model.actions.api_server import (
+    EmulateApiServer,
+    FinalizeApiServer,
+    UpgradeApiServer,
+    UpgradeApiServerAndEtcd,
+)
 from pawl.core.model.actions.backup import BackupEtcd
 from pawl.core.model.actions.certificates import RenewCertificates
 from pawl.core.model.actions.checkpoints import (
@@ -59,6 +64,7 @@ AnyAction = (
     | CancelEtcdDowngrade
     | RenewCertificates
     | UpgradeApiServer
+    | UpgradeApiServerAndEtcd
     | FinalizeApiServer
     | EmulateApiServer
     | UpgradeController

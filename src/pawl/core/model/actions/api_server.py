@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from pawl.core.model.actions.action import ComponentAction, all_of
+from pawl.core.model.actions.etcd_member import UpgradeEtcdMember
+from pawl.core.model.binaries import HostComponent
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.effective_version import effective_api_server_minor
@@ -72,6 +76,37 @@ class UpgradeApiServer(ApiServerAction, frozen=True, kw_only=True, tag="upgrade-
     source: OptionalVersion
     target: VersionText
     emulate: OptionalVersion = ""
+
+    def with_member(self, member: UpgradeEtcdMember | None) -> UpgradeApiServer:
+        """Return this upgrade combined with that of the local etcd member, or without any."""
+        kind = partial(UpgradeApiServerAndEtcd, member=member) if member else UpgradeApiServer
+        return kind(host=self.host, source=self.source, target=self.target, emulate=self.emulate)
+
+
+class UpgradeApiServerAndEtcd(
+    UpgradeApiServer, frozen=True, kw_only=True, tag="upgrade-api-server-and-etcd"
+):
+    """Upgrade an API server, and upgrade the etcd member on its host while it is stopped."""
+
+    member: UpgradeEtcdMember
+
+    def is_complete(self, state: ClusterState) -> bool | None:
+        return all_of(super().is_complete(state), self.member.is_complete(state))
+
+    def is_half_complete(self, state: ClusterState) -> bool:
+        return super().is_half_complete(state) or self.member.is_half_complete(state)
+
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
+        return (*super().installs(state), *self.member.installs(state))
+
+    def rollout_seconds(self, state: ClusterState) -> float:
+        return super().rollout_seconds(state) + self.member.rollout_seconds(state)
+
+    def during(self, state: ClusterState) -> ClusterState:
+        return self.member.during(super().during(state))
+
+    def after(self, state: ClusterState) -> ClusterState:
+        return super().after(self.member.after(state))
 
 
 class FinalizeApiServer(ApiServerAction, frozen=True, kw_only=True, tag="finalize-api-server"):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from functools import reduce
 
-from pawl.core.model.actions.action import all_of
-from pawl.core.model.actions.api_server import FinalizeApiServer
+from pawl.core.model.actions.action import Action, all_of
+from pawl.core.model.actions.api_server import FinalizeApiServer, UpgradeApiServerAndEtcd
 from pawl.core.model.actions.controllers import UpgradeController
 from pawl.core.model.actions.etcd_member import UpgradeEtcdMember
 from pawl.core.model.actions.nodes import UpgradeNode
@@ -22,7 +22,7 @@ class UpgradeControlPlaneNode(
 
     A kubelet of a new minor version restarts all static pods anyway. `changes` are applied during
     that restart at no extra cost: ending the API server's emulation, upgrading the controllers, and
-    an etcd patch upgrade.
+    upgrading the etcd member.
     """
 
     # Measured with three control planes on two cores: 69, 69 and 85 s, the last one with two pods
@@ -71,3 +71,10 @@ class UpgradeControlPlaneNode(
             or (is_installed and self.is_at_target(state) is False)
             or any(not state.installed(self.host, c).up for c in self.restarts)
         )
+
+
+def included_member(action: Action) -> UpgradeEtcdMember | None:
+    """Return the etcd member upgrade that is part of another component's restart, if any."""
+    if isinstance(action, UpgradeControlPlaneNode):
+        return next((c for c in action.changes if isinstance(c, UpgradeEtcdMember)), None)
+    return action.member if isinstance(action, UpgradeApiServerAndEtcd) else None

@@ -65,6 +65,10 @@ class UpgradeEtcdMember(EtcdMemberAction, frozen=True, kw_only=True, tag="upgrad
     source: OptionalVersion
     target: VersionText
 
+    @property
+    def is_minor_upgrade(self) -> bool:
+        return bool(self.source) and Minor.parse(self.source) < Minor.parse(self.target)
+
     def rollout_seconds(self, state: ClusterState) -> float:
         # The request timeout includes two election timeouts, which default to 1000 ms each.
         text = state.installed(self.host, "etcd").etcd_settings.value("--election-timeout")

@@ -27,6 +27,7 @@ from pawl.core.model.run_state import RunState
 from pawl.core.planning.rollback.undo import (
     PREVIOUS_MINOR,
     StepRollback,
+    detach_etcd,
     rehearsed_rollback,
     rollback_of,
 )
@@ -69,7 +70,7 @@ def with_rollback_paths(steps: Sequence[Step], state: ClusterState) -> tuple[Ste
             backups.append(step.id)
         if rollback := rollback_of(step.action, state):
             restores = _snapshots(rollback.path.description, backups) if rollback.closed else []
-            path = restores[0].path if restores else rollback.path
+            path = restores[0].path if restores else _wider(rollback.path, path)
         elif isinstance(step.action, PublishTemplate):
             path = _PREVIOUS_IMAGE
         elif isinstance(step.action, InstallAddOn) and step.action.is_irreversible:
@@ -77,6 +78,12 @@ def with_rollback_paths(steps: Sequence[Step], state: ClusterState) -> tuple[Ste
             path = RollbackPath(name="none", description=how)
         annotated.append(replace(step, rollback=path))
     return tuple(annotated)
+
+
+def _wider(path: RollbackPath, earlier: RollbackPath) -> RollbackPath:
+    """Return the path of an earlier step if it extends `path` to another component, such as a
+    stacked etcd member. Otherwise, return `path`."""
+    return earlier if earlier.description.startswith(f"{path.description} ") else path
 
 
 def without_failed_rollbacks(plan: Plan, failed: Collection[str]) -> Plan:
@@ -136,7 +143,7 @@ def available_rollbacks(
     blocker = ("", "")  # The first step that cannot be fully rolled back, and the reason.
     for kept, steps in _parts(plan):
         newest: RollbackPath | None = None
-        for step, rollback in steps_to_undo(steps, view, state):
+        for step, rollback in steps_to_undo(plan, steps, view, state):
             if rollback.closed:
                 if newest:
                     paths.append(
@@ -144,7 +151,7 @@ def available_rollbacks(
                     )
                 blocker = blocker if blocker[0] else (step.id, rollback.path.description)
                 return (*paths, *_restored(plan, view, *blocker))
-            newest = newest or rollback.path
+            newest = _wider(newest or rollback.path, rollback.path)
             blocker = (step.id, rollback.stays) if rollback.stays else blocker
             stores_data = not isinstance(step.action, UpgradeController)
             if rollback.is_finalized and stores_data and not blocker[0]:
@@ -246,16 +253,30 @@ def published_template_notes(plan: Plan, view: RunState, state: ClusterState) ->
 
 
 def steps_to_undo(
-    steps: Sequence[Step], view: RunState, state: ClusterState
+    plan: Plan, steps: Sequence[Step], view: RunState, state: ClusterState
 ) -> Iterator[tuple[Step, StepRollback]]:
     """Yield each step whose changes are still in effect, together with a description of how to roll
     it back, newest step first."""
     failed = view.failed_rollbacks(view.plan)
-    for step in reversed(steps):
+    for step in (part for s in reversed(steps) for part in _changes_of(s, plan, view, state)):
         progress = view.step(step.id)
         if (progress.attempts or progress.done) and (rollback := rollback_of(step.action, state)):
             rehearsed = None if rollback.closed else rehearsed_rollback(step, failed)
             yield step, rehearsed or rollback
+
+
+def _changes_of(step: Step, plan: Plan, view: RunState, state: ClusterState) -> Iterator[Step]:
+    """Yield the step once for each action that its rollback reverts.
+
+    Detached etcd upgrades (`detach_etcd`) belong to the last step of their etcd phase, which is the
+    snapshot. The rollback paths are then the same as after a separate etcd upgrade.
+    """
+    yield replace(step, action=detach_etcd(step.action, state)[0])
+    for other in plan.steps if isinstance(step.action, BackupEtcd) else ():
+        member, progress = detach_etcd(other.action, state)[1], view.step(other.id)
+        is_started = progress.attempts or progress.done
+        if member and is_started and step.id == f"etcd/{member.target}/backup":
+            yield replace(step, action=member)
 
 
 def _parts(plan: Plan) -> Iterator[tuple[str, list[Step]]]:

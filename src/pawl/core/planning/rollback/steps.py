@@ -28,12 +28,14 @@ from pawl.core.model.actions import (
     UntaintNodes,
     UpgradeAddOns,
     UpgradeApiServer,
+    UpgradeApiServerAndEtcd,
     UpgradeController,
     UpgradeControlPlaneNode,
     UpgradeKubeProxy,
     UpgradeNode,
     VerifyUpgrade,
 )
+from pawl.core.model.actions.control_plane_node import included_member
 from pawl.core.model.actions.etcd_member import EtcdMemberAction
 from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.actions.maintenance import Maintenance
@@ -159,6 +161,8 @@ def _split(
 ) -> tuple[AnyAction, ...]:
     """Split an action that upgrades several components of a control plane node into separate
     actions that can be rolled back individually."""
+    if isinstance(action, UpgradeApiServerAndEtcd):
+        return (action, action.member)
     if not isinstance(action, UpgradeControlPlaneNode):
         return (action,)
     work = MaintainNode(host=action.host, node=action.node, maintenance=action.maintenance)
@@ -184,7 +188,7 @@ def _changed_after(
             ]
         )
     after = plan.steps[ids.index(kept) + 1 :] if kept else plan.steps
-    return list(steps_to_undo(after, view, state))
+    return list(steps_to_undo(plan, after, view, state))
 
 
 def _plan(
@@ -449,11 +453,18 @@ def _control_plane(
         match action:
             case UpgradeApiServer():
                 to[API_SERVER, action.host] = Version.parse(action.source)
+                # Either component may be the broken one, so they also roll back together.
+                if (member := included_member(action)) and member in actions:
+                    to["etcd", action.host] = Version.parse(member.source)
             case UpgradeController():
                 to[action.component, action.host] = Version.parse(action.source)
     if release:
         why = "Takes a snapshot before the old version changes any object."
         back_up(draft, f"control-plane/{release}/backup", why)
+    elif any(c == "etcd" for c, _ in to) and all(a.ready for a in draft.state.api_servers):
+        # A snapshot would wait for a broken host. The upgrade's snapshots cover that case.
+        why = "Takes an etcd snapshot before any member changes."
+        back_up(draft, f"control-plane/{draft.target.kubernetes}/backup", why)
     if published := _publish_previous(draft, actions, "control-plane"):
         version = min(version for _, version in published)
         groups.plan_control_plane_groups(draft, version, soaks=release is not None)

@@ -18,6 +18,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pawl.core.model.actions import (
+    AnyAction,
     EnableEtcdDowngrade,
     FinalizeApiServer,
     InstallAddOn,
@@ -26,12 +27,15 @@ from pawl.core.model.actions import (
     ReplaceMachine,
     UpgradeAddOns,
     UpgradeApiServer,
+    UpgradeApiServerAndEtcd,
     UpgradeController,
     UpgradeControlPlaneNode,
+    UpgradeEtcdMember,
     UpgradeNode,
 )
 from pawl.core.model.actions.action import Action, ComponentAction
 from pawl.core.model.actions.container_runtime import containerd_change
+from pawl.core.model.actions.control_plane_node import included_member
 from pawl.core.model.actions.etcd_member import EtcdMemberAction
 from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
@@ -41,7 +45,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.effective_version import effective_api_server_minor
 from pawl.core.model.plan import RollbackPath, Step
 from pawl.core.model.version import Minor, Version, minor_of
-from pawl.core.planning.etcd import pending_cluster_minor
+from pawl.core.planning.etcd import needs_downgrade, pending_cluster_minor
 from pawl.core.preflight import etcd, skew
 from pawl.core.preflight.canary import canary_host
 from pawl.core.preflight.versions import version_of
@@ -82,9 +86,28 @@ def _unavailable(why: str) -> StepRollback:
     return StepRollback(RollbackPath(name="none", description=why), closed=True)
 
 
-def rollback_of(action: Action, state: ClusterState) -> StepRollback | None:
+def detach_etcd(
+    action: AnyAction, state: ClusterState
+) -> tuple[AnyAction, UpgradeEtcdMember | None]:
+    """Split the etcd upgrade from a combined restart if it has raised the cluster version.
+
+    A Kubernetes rollback then keeps etcd's version, and the downgrade is a separate rollback path.
+
+    Returns:
+        The remaining action, and the etcd upgrade or None.
+    """
+    member = included_member(action)
+    if member and member.is_minor_upgrade and needs_downgrade(state, Version.parse(member.source)):
+        if isinstance(action, UpgradeControlPlaneNode):
+            return replace(action, changes=tuple(c for c in action.changes if c != member)), member
+        if isinstance(action, UpgradeApiServer):
+            return action.with_member(None), member
+    return action, None
+
+
+def rollback_of(action: AnyAction, state: ClusterState) -> StepRollback | None:
     """Return how to roll back an action, or None if none of its changes are in effect."""
-    found = _kubernetes_rollback(action, state)
+    found = _kubernetes_rollback(detach_etcd(action, state)[0], state)
     change = containerd_change(action, action.on(state)) if isinstance(action, NodeAction) else None
     if change is None or not _has_effect(change, state) or (found and found.closed):
         return found
@@ -104,6 +127,13 @@ def _kubernetes_rollback(action: Action, state: ClusterState) -> StepRollback | 
             return minor_rollback(Minor.parse(action.target) + -1, state)
         case UpgradeControlPlaneNode():
             return _control_plane_node(action, state)
+        case UpgradeApiServerAndEtcd():
+            server = _kubernetes_rollback(action.with_member(None), state)
+            member = _kubernetes_rollback(action.member, state)
+            if not (server and member) or server.closed:
+                return server or member
+            how = f"{server.path.description} {member.path.description}"
+            return _available(server.path.name, how)
         case ComponentAction() if not _has_effect(action, state):
             return None
         case EtcdMemberAction():

@@ -1,0 +1,225 @@
+"""Tests of stacked etcd members that are upgraded while their API servers are stopped."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from pawl.app.rollback_paths import find_rollback_options
+from pawl.core.model.facts import edits
+from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.core.planning import planner
+from pawl.core.planning.rollback.paths import previous_version_path
+from pawl.core.preflight.default_etcd import MINIMUM
+from pawl.core.preflight.drift import detect_drift
+from pawl.core.release_data.store import ReleaseData
+from pawl.simulator.cluster import SimCluster
+from support.sim.errors import POLICY, leftovers
+from support.sim.faults import CrashAfterEffect
+from support.sim.harness import (
+    FULL_UPGRADE,
+    RUN,
+    Crash,
+    build_plan,
+    resume,
+    run_plan,
+    versions,
+    virtual,
+)
+from support.sim.rollback import crash_upgrade, follow_rollback_path, roll_back, running_components
+
+BASE = "control-plane/1.37.0"
+OLD, NEW = "3.5.33", "3.6.14"
+
+
+def kubeadm(**shape: Any) -> SimCluster:
+    """Return a cluster whose etcd leader, and so its last member, is cp-1."""
+    defaults = {"policy": POLICY, "elections": None, "workers": 1, "workloads": False}
+    cluster = SimCluster(kubeadm=True, **(defaults | shape))
+    cluster.world.etcd.lead("cp-1")
+    cluster.world.etcd.leader_changes = 0
+    return cluster
+
+
+def shared_hosts(plan: Plan) -> list[str]:
+    return [s.action.host for s in plan.steps if s.action.kind == "upgrade-api-server-and-etcd"]
+
+
+async def complete(cluster: SimCluster, plan: Plan) -> None:
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+    assert (versions(cluster)["etcd"], versions(cluster)["emulates"]) == ({NEW}, {"1.37"})
+
+
+@pytest.mark.parametrize(("etcd", "restarts"), [(OLD, 2), ("3.5.24", 3)])
+@virtual
+async def test_only_an_intermediate_patch_adds_a_restart(etcd: str, restarts: int) -> None:
+    cluster = kubeadm(etcd_version=etcd)
+    plan = build_plan(cluster, FULL_UPGRADE, releases={"3.5": OLD})
+    await complete(cluster, plan)
+    stops = Counter(c.target for c in cluster.world.changes if c.verb == "stop")
+    assert [stops[f"cp-{n}/kube-apiserver"] for n in (1, 2, 3)] == [restarts] * 3
+    assert plan.restarts["kube-apiserver"] == restarts
+    assert cluster.world.etcd.leader_changes <= plan.restarts["etcd"]
+
+
+@pytest.mark.parametrize(("etcd_soak", "seconds"), [(900.0, 900.0), (10.0, 300.0)])
+@virtual
+async def test_one_soak_and_approval_precede_the_last_member(
+    etcd_soak: float, seconds: float
+) -> None:
+    policy = PolicyConfig(soak=SoakConfig(etcd=etcd_soak, control_plane=600.0))
+    plan = build_plan(kubeadm(policy=policy), FULL_UPGRADE)
+    ids = [s.id.removeprefix(f"{BASE}/") for s in plan.steps if s.id.startswith(BASE)]
+    assert [i for i in ids if not i.startswith("stage/")][:9] == [
+        *("upgrade/cp-2", "upgrade/cp-3", "upgrade/cp-1", "move-leader/cp-1", "soak"),
+        *("backup-before-control-plane-finalize", "point-of-no-return"),
+        *("finalize/cp-1", "converge-etcd"),
+    ]
+    assert shared_hosts(plan) == ["cp-2", "cp-3"]
+    assert [s.approval for s in plan.steps if s.approval] == ["control-plane-finalize"]
+    assert plan.step(f"{BASE}/soak").action.fixed_seconds == seconds
+
+
+@pytest.mark.parametrize(
+    ("shape", "target"),
+    [
+        ({}, replace(FULL_UPGRADE, only=("etcd",))),
+        ({}, replace(FULL_UPGRADE, two_step=False)),
+        ({}, replace(FULL_UPGRADE, kubernetes="1.36.1")),
+        ({"kubernetes": "1.35.0"}, FULL_UPGRADE),
+        ({"etcd": 1, "control_planes": 1}, FULL_UPGRADE),
+        ({"policy": PolicyConfig(approvals=("etcd-last-member",))}, FULL_UPGRADE),
+    ],
+)
+@virtual
+async def test_other_plans_upgrade_etcd_separately(shape: dict[str, Any], target: Target) -> None:
+    plan = build_plan(kubeadm(**shape), target, releases={"1.36": "1.36.0"})
+    assert f"etcd/{NEW}/point-of-no-return" in {s.id for s in plan.steps}
+    assert shared_hosts(plan) == []
+
+
+@virtual
+async def test_etcd_is_upgraded_first_if_the_new_api_server_requires_it() -> None:
+    cluster, data = kubeadm(), ReleaseData()
+    rows = (replace(r, value="3.6.0") if r.requirement == MINIMUM else r for r in data.requirements)
+    data.requirements = tuple(rows)
+    plan = planner.plan(cluster.state(), FULL_UPGRADE, cluster.config, release_data=data)
+    assert shared_hosts(plan) == []
+
+
+@pytest.mark.parametrize("host", ["cp-1", "cp-2"])
+@virtual
+async def test_external_change_of_a_member_is_drift(host: str) -> None:
+    cluster = kubeadm()
+    plan = build_plan(cluster, FULL_UPGRADE)
+    changed = edits.member(cluster.state(), host, version="3.5.24")
+    assert f"etcd on {host} runs 3.5.24" in str(detect_drift(plan, plan.steps, changed))
+
+
+@pytest.mark.parametrize(
+    ("broken", "members"),
+    [
+        (("etcd@cp-3", NEW), [OLD, NEW, OLD]),
+        (("kube-apiserver@cp-3", "1.37.0"), [OLD, NEW, NEW]),
+        (("etcd@cp-1", NEW), [OLD, NEW, NEW]),
+        (("kube-scheduler@cp-1", "1.37.0"), [NEW, NEW, NEW]),  # after the cluster version rose
+    ],
+)
+@virtual
+async def test_failed_start_leaves_the_host_in_service(
+    broken: tuple[str, str], members: list[str]
+) -> None:
+    cluster = kubeadm()
+    before, plan = running_components(cluster.state()), build_plan(cluster, FULL_UPGRADE)
+    cluster.world.crashing.add(broken)
+    result = await run_plan(cluster, plan)
+    assert "Rolled back: " in result.why
+    assert (result.outcome, leftovers(cluster), cluster.world.violations) == ("failed", set(), [])
+    assert [m.version for m in cluster.state().members] == members
+    await cluster.world.clock.sleep(90.0)
+    await roll_back(reverted := cluster.copy(), plan)
+    assert running_components(reverted.state()) == before
+    cluster.world.crashing.clear()
+    resume(cluster)
+    await complete(cluster, plan)
+
+
+@pytest.mark.parametrize("host", ["cp-1", "cp-2"])
+@virtual
+async def test_member_with_v2_data_is_not_stopped(host: str) -> None:
+    cluster = kubeadm()
+    plan = build_plan(cluster, FULL_UPGRADE)
+
+    def write_v2_key(_: object) -> None:
+        cluster.world.hosts[host].has_v2_requests = True
+
+    cluster.world.on("after", "stage", "cp-2/kube-apiserver 1.37.0", write_v2_key)
+    assert "PAWL-E040" in (await run_plan(cluster, plan)).why
+    assert ("stop", f"{host}/etcd") not in {(c.verb, c.target) for c in cluster.world.changes}
+
+
+@pytest.mark.parametrize("host", ["cp-1", "cp-3"])
+@pytest.mark.parametrize(("effect", "suffix"), [("switch", f" to {NEW}"), ("start", "")])
+@virtual
+async def test_run_resumes_or_rolls_back_after_the_watchdog(
+    host: str, effect: str, suffix: str
+) -> None:
+    cluster = kubeadm()
+    before, plan = running_components(cluster.state()), build_plan(cluster, FULL_UPGRADE)
+    with pytest.raises(Crash):
+        await run_plan(cluster, plan, hook=CrashAfterEffect(effect, f"{host}/etcd{suffix}"))
+    await cluster.world.clock.sleep(600.0)
+    assert all(a.ready for a in cluster.state().api_servers)
+    await roll_back(reverted := cluster.copy(), plan)
+    assert running_components(reverted.state()) == before
+    await complete(cluster, plan)
+
+
+@pytest.mark.parametrize("effect", ["stop", "switch", "start", "set-flags"])
+@virtual
+async def test_half_completed_step_is_rolled_back(effect: str) -> None:
+    cluster = kubeadm()
+    before = running_components(cluster.state())
+    plan = await crash_upgrade(cluster, FULL_UPGRADE, f"{BASE}/upgrade/cp-3", effect)
+    await roll_back(cluster, plan)
+    assert (running_components(cluster.state()), leftovers(cluster)) == (before, set())
+
+
+@pytest.mark.parametrize("broken", [("etcd", NEW), ("kube-apiserver", "1.37.0")])
+@virtual
+async def test_rollback_repairs_a_component_that_fails_later(broken: tuple[str, str]) -> None:
+    cluster = kubeadm()
+    before, world = running_components(cluster.state()), cluster.world
+    plan = await crash_upgrade(cluster, FULL_UPGRADE, f"{BASE}/backup", "snapshot")
+    world.crashing.add(broken)
+    world.stop(world.host("cp-3"), broken[0])
+    world.start(world.host("cp-3"), broken[0])
+    await world.clock.sleep(60.0)
+    world.violations.clear()
+    await roll_back(cluster, plan)
+    assert running_components(cluster.state()) == before
+
+
+@virtual
+async def test_new_plan_continues_the_shared_sequence() -> None:
+    cluster = kubeadm()
+    await crash_upgrade(cluster, FULL_UPGRADE, f"{BASE}/upgrade/cp-2", "enable-balancer")
+    await cluster.world.clock.sleep(600.0)
+    assert shared_hosts(build_plan(cluster, FULL_UPGRADE)) == ["cp-3"]
+
+
+@virtual
+async def test_default_rollback_of_a_completed_upgrade_keeps_etcd() -> None:
+    cluster = kubeadm()
+    await complete(cluster, build_plan(cluster, FULL_UPGRADE))
+    found = await find_rollback_options(cluster.session(), RUN)
+    path = previous_version_path(found.paths)
+    assert path
+    assert "downgrade" in {p.path.name for p in found.paths}
+    await follow_rollback_path(cluster, found, path)
+    assert (versions(cluster)["etcd"], versions(cluster)["kube-apiserver"]) == ({NEW}, {"1.36.0"})
