@@ -10,7 +10,7 @@ import pytest
 from pawl.core.engine.effects import Effect
 from pawl.core.model.plan import Target
 from pawl.simulator.cluster import SimCluster
-from support.sampling import strided
+from support.sampling import full, strided
 from support.sim.errors import (
     MINOR,
     SCENARIOS,
@@ -36,11 +36,12 @@ async def test_resume_abort_and_rollback_recover_from_each_kind_of_error(
 
 
 @strided(5)
+@pytest.mark.parametrize("host", [full("cp-1"), "cp-2"])  # cp-1 has the last etcd member.
 @virtual
 async def test_step_returns_its_host_to_service_after_a_power_loss_at_any_effect(
-    stride: int,
+    host: str, stride: int
 ) -> None:
-    assert await power_loss_sweep("kubeadm", "cp-2", steps_of="cp-2", stride=stride) == []
+    assert await power_loss_sweep("kubeadm", host, steps_of=host, stride=stride) == []
 
 
 @virtual
