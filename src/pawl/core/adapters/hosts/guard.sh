@@ -76,8 +76,10 @@ reject_link() {
 	[ ! -L "$1" ] || fail 74 "$1 is a symbolic link, which is not allowed for staged files: remove the link"
 }
 
+downloaded='' # the SHA-256, inode, size and ctime of each file that download.sh has just verified
 verify_file() { # DIRECTORY NAME SHA256
 	reject_link "$1/$2"
+	[ -z "$downloaded" ] || ! printf '%s\n' "$downloaded" | grep -qxF -- "$3 $(stat -c '%i %s %z' -- "$1/$2")" || return 0
 	[ -n "$2" ] && [ -n "$3" ] && [ "$(digest "$1/$2")" = "$3" ] && return
 	rm -f -- "$1/.checksums"
 	fail 74 "${2:-the content} in $1 does not match the approved checksum"
@@ -594,7 +596,8 @@ commit) # UPLOADED FINAL: verify an upload against the SHA-256 list on stdin, sy
 	uploaded=$1 final=$2
 	checksums=$(cat)
 	if [ -d "$uploaded" ]; then
-		chmod 0755 -- "$uploaded" "$uploaded"/*
+		downloaded=$(find "$uploaded" -maxdepth 1 -type f -name .downloaded -user "$(id -u)" -exec cat {} \; -delete)
+		find "$uploaded" "$uploaded"/* -prune ! -perm 0755 -exec chmod 0755 -- {} +
 		printf '%s\n' "$checksums" | verify "$uploaded"
 		flush "$uploaded"/*
 		if [ -d "$final" ]; then

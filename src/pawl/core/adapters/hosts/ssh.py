@@ -50,7 +50,7 @@ checksum.
 A truncated guard would exit with status 0 and appear to succeed. The upload is therefore verified
 and synced to disk before it is renamed. An existing copy is verified too.
 """
-_FIND_ETCDUTL = scripts.load("find_etcdutl")
+_FIND_ETCDUTL = scripts.load("digest", "find_etcdutl")
 _REMOVE_STAGED = scripts.load("remove_staged")
 RECEIVE = scripts.load("write", "receive")
 """A script that saves an uploaded file so that only root can read it, because etcd snapshots

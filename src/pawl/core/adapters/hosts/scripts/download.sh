@@ -21,7 +21,12 @@ fetch() {
 	fi
 }
 if [ -n "$member" ]; then fetch | tar -xzOf - -- "$member"; else fetch; fi | head -c "$bytes" | write "$file"
-[ "$(digest <"$file")" != "$sum" ] || exit 0
+chmod 0755 -- "$file" # now, because it changes the ctime
+stamp=$(stat -c '%i %s %z' -- "$file")
+if [ "$(digest <"$file")" = "$sum" ]; then
+	echo "$sum $stamp" >>"${file%/*}/.downloaded" # so that guard.sh does not hash the file again
+	exit 0
+fi
 [ ! -s "$file" ] || echo "the download does not match the plan's checksum" >&2
 rm -f -- "$file"
 exit 1
