@@ -20,7 +20,7 @@ from pawl.core.adapters.hosts import etcd_settings, hashing, unit_reader
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.adapters.hosts.runtimes import pods
-from pawl.core.adapters.hosts.snapshot import evaluate
+from pawl.core.adapters.hosts.snapshot import Request, evaluate
 from pawl.core.adapters.hosts.startup import inspection
 from pawl.core.model.architectures import to_goarch
 from pawl.core.model.errors import InspectionFailed
@@ -103,6 +103,8 @@ class HostReader:
         when a poll omits it as unchanged."""
         self._binaries: dict[str, dict[str, str]] = {}
         """The result of `_binary_lines` for the last poll of each host."""
+        self._requests = defaultdict[str, list[Request]](list)
+        """The names of the startup files of each host. Their contents are never reused."""
 
     async def read(self, host: HostConfig, known: Host | None = None) -> Host:
         """Read the current state of a host and its components.
@@ -142,7 +144,9 @@ class HostReader:
         current = await asyncio.to_thread(parse, host, out, self._layout, before, responded_at)
         current = _with_etcd_settings(current, settings)
         if known is None or not brief:
-            return await inspection.read(self._connections, current, self._layout, self._timeout)
+            return await inspection.read(
+                self._connections, current, self._layout, self._timeout, self._requests[host.name]
+            )
         installed = _with_known_containerd(current, known)
         if current.boot_id != known.boot_id or _etcd_changed(known, current) or installed is None:
             return await self.read(host)

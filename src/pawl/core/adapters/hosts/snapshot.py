@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Literal, TypeVar
@@ -39,6 +39,7 @@ Mode = Literal[
     "path", "text", "yaml", "pem", "drop-ins", "manifests", "unit", "kinds", "haproxy", "system",
     "process", "survey",
 ]  # fmt: skip
+Request = tuple[Mode, str]
 
 
 @dataclass(frozen=True)
@@ -107,15 +108,18 @@ class HostSnapshot:
     Files refer to other files, so the inspection is repeated until it requests nothing new.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, expected: Iterable[Request] = ()) -> None:
+        self.used: set[Request] = set()
         self._files: dict[tuple[str, str], File] = {}
-        self._pending: dict[tuple[str, str], None] = {}
+        self._pending = dict.fromkeys(expected)
+        self.requested: list[Request] = []
         self._unit_rows: dict[str, list[str]] = {}
         self._units: dict[tuple[str, str], Unit] = {}
 
     def get(self, mode: Mode, path: str) -> File:
         """Return a host's file from the cache, or queue it to be read. Its status is "unknown" if
         it has not been read yet or cannot be read."""
+        self.used.add((mode, path))
         if (mode, path) in self._files:
             return self._files[mode, path]
         if path.isprintable() and (mode in ("unit", "process") or path.startswith("/")):
@@ -135,6 +139,7 @@ class HostSnapshot:
         from the host, and mark those files as requested."""
         requests = list(self._pending)[:_MAX_REQUESTS]
         self._pending.clear()
+        self.requested += requests
         self._files |= {(mode, path): File(path) for mode, path in requests}
         return [word for request in requests for word in request]
 
@@ -159,12 +164,18 @@ def decode(data: str) -> str:
 
 
 async def evaluate(
-    connections: Connections, host: str, inspect: Callable[[HostSnapshot], T], timeout: float
+    connections: Connections,
+    host: str,
+    inspect: Callable[[HostSnapshot], T],
+    timeout: float,
+    expected: list[Request] | None = None,
 ) -> T:
     """Call `inspect` on a new snapshot of a host, and again after reading the files it requested.
 
     Args:
         timeout: The timeout of each remote command, in seconds.
+        expected: The files that the previous evaluation needed, which the first command reads
+            again. The list is updated for the next evaluation.
 
     Returns:
         The result of the first call that requests nothing new.
@@ -172,12 +183,14 @@ async def evaluate(
     Raises:
         Unreachable: The host did not respond, or its output is malformed.
     """
-    snapshot, output = HostSnapshot(), ""
+    snapshot, output = HostSnapshot(expected or ()), ""
     for _ in range(_MAX_ROUNDS):
         with parsing_output_of(host):
             snapshot.add(output)
             result = await asyncio.to_thread(inspect, snapshot)
         if not (requests := snapshot.take_requests()):
+            if expected is not None:
+                expected[:] = [each for each in snapshot.requested if each in snapshot.used]
             return result
         argv = ["/bin/sh", "-s", "--", *requests]
         response, _, _ = await connections.query_timed(

@@ -18,7 +18,7 @@ from pawl.app.discovery.layout import detect_layout
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.etcd_settings import of_pod, of_unit
 from pawl.core.adapters.hosts.remote_output import RemoteResult
-from pawl.core.adapters.hosts.snapshot import evaluate
+from pawl.core.adapters.hosts.snapshot import HostSnapshot, Request, evaluate
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import edits, etcd_flags
 from pawl.core.model.facts.etcd_settings import EtcdSettings
@@ -204,3 +204,18 @@ async def test_unreadable_manifest_is_an_error_and_not_a_missing_member(tmp_path
     os.mkfifo(manifest := f"{tmp_path}/etcd.yaml")
     with pytest.raises(Unreachable, match="not a readable regular file"):
         await evaluate(local_host(tmp_path), "h", lambda files: of_pod(files, manifest), 10.0)
+
+
+async def test_repeated_inspection_reads_current_files_in_one_round(tmp_path: Path) -> None:
+    index, results, expected = tmp_path / "index", list[str](), list[Request]()
+
+    def inspect(files: HostSnapshot) -> None:
+        results.append(files.get("text", files.get("text", str(index)).text).text)
+
+    for name, content, rounds in (("a", "first", 2), ("a", "edited", 1), ("b", "moved", 2)):
+        index.write_text(str(tmp_path / name))
+        (tmp_path / name).write_text(content)
+        results.clear()
+        await evaluate(local_host(tmp_path), "h", inspect, 10.0, expected)
+        assert results == [*[""] * rounds, content]
+        assert [path for _, path in expected] == [str(index), str(tmp_path / name)]

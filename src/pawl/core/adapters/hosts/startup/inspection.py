@@ -4,12 +4,13 @@ host's observed state."""
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 
 from msgspec.structs import replace
 
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.runtimes.manifest import Manifest, ManifestError
-from pawl.core.adapters.hosts.snapshot import EMPTY, File, HostSnapshot, evaluate
+from pawl.core.adapters.hosts.snapshot import EMPTY, File, HostSnapshot, Request, evaluate
 from pawl.core.adapters.hosts.startup import boot, kubelet, stored, trust
 from pawl.core.adapters.hosts.startup.credentials import Inspector, certificate_facts, relative_to
 from pawl.core.adapters.hosts.startup.launch import Launch, from_flags, of_pod, of_unit
@@ -49,18 +50,23 @@ _DEFAULT_PLUGINS = (
 """Admission plugins that take a configuration file and are enabled by default."""
 
 
-async def read(connections: Connections, host: Host, layout: LayoutConfig, timeout: float) -> Host:
+async def read(
+    connections: Connections,
+    host: Host,
+    layout: LayoutConfig,
+    timeout: float,
+    expected: list[Request],
+) -> Host:
     """Read the files that a host's components need at startup. Return the host's state with the
-    certificates, manifests and problems that were found.
+    certificates, manifests and problems that were found. See `evaluate` for `expected`.
 
     Raises:
         Unreachable: The host did not respond, or its output is malformed.
     """
     state = await stored.read(connections, host, layout, timeout)
+    check = partial(inspect, host, layout, state=state)
     # The host runs openssl for each key, which takes longer than a poll on a busy host.
-    return await evaluate(
-        connections, host.name, lambda files: inspect(host, layout, files, state), 3 * timeout
-    )
+    return await evaluate(connections, host.name, check, 3 * timeout, expected)
 
 
 def inspect(
