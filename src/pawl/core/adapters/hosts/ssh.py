@@ -67,8 +67,8 @@ SOCKET_SAMPLES = 20
 """The number of times to list a host's TCP connections, at intervals of 0.1 s."""
 _PEER = re.compile(r"^[0-9a-fA-F.:%\w]{3,64}:\d{1,5}$", re.MULTILINE)
 _QUERY_SOCKET = scripts.load("query_socket")
-_READ = '[ ! -e "$1" ] || { printf +; exec cat -- "$1"; }'
-"""A script that prints "+" and the content of a file, or nothing if the file does not exist."""
+_READ = 'for file; do [ ! -e "$file" ] || { printf +; exec cat -- "$file"; }; done'
+"""A script that prints "+" and the content of the first file that exists, or else nothing."""
 _PENDING_CHANGE = re.compile(
     r"^(stopped|drained) ([\w.:@-]+) (\d{1,10}) ?([\w.+-]*)$", re.MULTILINE
 )
@@ -415,14 +415,14 @@ class SshHosts:
         result = await self.connections.query(host, argv, timeout=timeout, stdin=f"{query}\n")
         return self._output_or_raise(host, f"query {socket}", result)
 
-    async def read_file(self, host: str, path: str) -> str | None:
-        """Return the text of a file on a host, or None if the file does not exist.
+    async def read_file(self, host: str, *paths: str) -> str | None:
+        """Return the text of the first of these files that exists on a host, or None.
 
         Raises:
             StepFailed: The file cannot be read, or is not UTF-8 and could not be written back
                 intact.
         """
-        argv = ["/bin/sh", "-c", _READ, "sh", path]
+        argv, path = ["/bin/sh", "-c", _READ, "sh", *paths], " or ".join(paths)
         result = await self.connections.query(host, argv, timeout=self.call_seconds)
         if result.code != 0:
             raise StepFailed(f"{path} on {host} cannot be read: {result.error_line}")

@@ -54,7 +54,8 @@ component name and a pod name.
 The pod name distinguishes the container from others with the same name in kube-system, such as a
 second scheduler.
 """
-RUNNING = f"{_CRICTL}running\n"
+RUNNING = _CRICTL + scripts.load("wait_for_pod_start")
+"""A script that waits about 5 s for a pod to start, then lists its running containers."""
 WAIT_FOR_EXIT = _CRICTL + scripts.load("wait_for_pod_exit")
 """A script that waits up to 5 s for a pod's process to exit, then lists running containers.
 
@@ -333,12 +334,9 @@ class StaticPods:
     async def _manifest(self, host: str, component: str) -> Manifest:
         """Return the manifest that a static pod will use at its next start. This is pawl's edited
         copy if there is one, and otherwise the active manifest."""
-        for path in (
-            self._saved_manifest_path(component, "pod"),
-            self._layout.manifest_of(component),
-        ):
-            if text := await self._hosts.read_file(host, path):
-                return Manifest(text, component)
+        saved = self._saved_manifest_path(component, "pod")
+        if text := await self._hosts.read_file(host, saved, self._layout.manifest_of(component)):
+            return Manifest(text, component)
         raise StepFailed(
             f"{component} has no manifest in {self._layout.manifests} on {host}. Check that "
             "`layout.manifests` matches the kubelet's staticPodPath."
