@@ -347,7 +347,7 @@ async def enter_balancer(ctx: Context, host: str) -> None:
         timeout = ctx.timeouts.apiserver_ready + seconds
         why = f"API server {host} is ready; waiting {seconds:g} s for the load balancer to use it."
         await ctx.wait_until_stable(
-            ready, stable_seconds=seconds, seconds=timeout, parts=SERVING, why=why
+            ready, stable_seconds=seconds, seconds=timeout, parts=frozenset({"api"}), why=why
         )
 
 

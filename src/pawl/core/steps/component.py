@@ -85,7 +85,8 @@ class Upgrade:
         previous_flags: FlagEditor = _unchanged,
     ) -> None:
         self._ctx, self._action = ctx, action
-        self._parts, self._timeout = parts, timeout
+        # Reading the load balancer takes an SSH command, and no component's health depends on it.
+        self._parts, self._timeout = parts - {"balancer"}, timeout
         self._flags, self._previous_flags = flags, previous_flags
         self._name, self._host_name = action.component, action.on(ctx.state)
         self._host = Host(name=self._host_name, address="")

@@ -231,8 +231,8 @@ async def _write_manifests(
     ctx: Context, action: UpgradeControlPlaneNode, configuration: PodConfiguration
 ) -> None:
     """Set the image and flags of each stopped static pod."""
+    host = await wait_for_host(ctx, action.host)
     for name in action.restarts:
-        host = await wait_for_host(ctx, action.host)
         version = configuration.versions.get(name)
         if version and host.component(name).selected_version != version:
             await component.select_version(ctx, action.host, name, version)

@@ -120,7 +120,6 @@ async def prepare_stop(ctx: Context, host: str, prefer: tuple[str, ...], seconds
         await ctx.wait_for(partial(peer_blocker, ctx, host), seconds)
         await ctx.wait_until_stable(
             partial(_quorum_blocker, host, limit),
-            host,
             stable_seconds=STABLE_QUORUM_SECONDS,
             seconds=seconds,
             parts=ETCD,
@@ -141,7 +140,7 @@ async def leave_leadership(ctx: Context, host: str, prefer: tuple[str, ...] = ()
     """
     tried: list[str] = []
     for _ in range(2):
-        state = await ctx.observe(host, parts=ETCD)
+        state = await ctx.observe(parts=ETCD)
         leader = state.leader
         if leader is None or leader.host != host or len(state.voters) == 1:
             return

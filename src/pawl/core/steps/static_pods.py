@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 
 from pawl.core.engine.concurrent import gather
-from pawl.core.engine.context import Context, WaitTimeout
+from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
 from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
@@ -139,7 +139,7 @@ async def start_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
                 host,
                 seconds=max(ctx.timeouts.member_healthy, ctx.timeouts.apiserver_ready),
                 abort_if=start_failure_check(found, name),
-                parts=_HEALTH_PARTS.get(name, PARTS),
+                parts=_HEALTH_PARTS.get(name, HOSTS_ONLY),
                 hosts_every=0.0 if name in CONTROLLERS else HOST_POLL_SECONDS,
             )
         except WaitTimeout as late:
