@@ -38,14 +38,6 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
     kubeadm = ctx.ports.kubeadm
     if kubeadm is None:
         raise StepFailed("`layout.kind` is no longer kubeadm. Create a new plan with `pawl plan`.")
-    await staging.ensure_staged(
-        ctx, HostComponent(host=action.host, component="kubelet", version=action.target)
-    )
-    config = await ctx.ports.kube.kubeadm_config()
-    images: dict[str, list[str]] = defaultdict(list)
-    for image in await kubeadm.list_images(action.host, action.target, config):
-        for host in action.hosts.get(short_name(image), ()):
-            images[host].append(image)
     static_pods: dict[str, list[HostComponent]] = defaultdict(list)
     for step in (s.action for s in ctx.plan.steps):
         if (
@@ -54,9 +46,23 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
         ):
             static_pods[step.host] += step.installs(ctx.state)
     limit = anyio.Semaphore(PARALLEL_HOSTS)
+
+    async def stage_in_order(installs: list[HostComponent]) -> None:
+        async with limit:
+            for install in installs:
+                await staging.stage(ctx, install)
+
+    # kubeadm is part of the kubelet's release.
+    kubelet = HostComponent(host=action.host, component="kubelet", version=action.target)
+    await gather(stage_in_order, [[kubelet], *static_pods.values()])
+    config = await ctx.ports.kube.kubeadm_config()
+    images: dict[str, list[str]] = defaultdict(list)
+    for image in await kubeadm.list_images(action.host, action.target, config):
+        for host in action.hosts.get(short_name(image), ()):
+            images[host].append(image)
     skipped = {worker.host for worker in ctx.exclusion().unavailable} & images.keys()
 
-    async def stage(host: str) -> None:
+    async def pull(host: str) -> None:
         async with limit:
             try:
                 for image in images[host]:
@@ -65,11 +71,9 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
                 if ctx.state.api_server(host) is not None:
                     raise
                 skipped.add(host)  # If the worker returns, its kubelet pulls the images.
-            for install in static_pods[host]:
-                await staging.stage(ctx, install)
 
     hosts = {*images, *static_pods}
-    await gather(stage, sorted(hosts - skipped))
+    await gather(pull, sorted(hosts - skipped))
     staged = counted(len(hosts - skipped), "host")
     note = f" Skipped as unavailable: {abbreviate(sorted(skipped))}." if skipped else ""
     return f"the images for Kubernetes {action.target} are on {staged}.{note}"
