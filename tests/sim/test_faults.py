@@ -331,7 +331,7 @@ async def test_recovery_is_detected_on_a_host_that_no_step_changes() -> None:
         w.stop(w.host("cp-3"), name)
         w.later(4.0, lambda: w.start(w.host("cp-3"), name))
 
-    staged = [s for s in plan.steps if "/stage/" in s.id and s.id.endswith("/cp-3")]
+    staged = [s for s in plan.steps if s.id.endswith("/stage/kube-apiserver/cp-3")]
     last = staged[-1].action
     world.on("after", "stage", f"cp-3/{last.component} {last.version}", stop_controller)  # type: ignore[union-attr]
     world.on("before", "stop", "cp-1/kube-apiserver", lambda w: at.setdefault("on", w.now))

@@ -9,9 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.core.engine.dependencies import with_dependencies
-from pawl.core.model.actions import PointOfNoReturn, StageBinaries
+from pawl.core.model.actions import BackupEtcd, PointOfNoReturn, StageBinaries, UpgradeApiServer
 from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
 from pawl.core.model.errors import Refused
+from pawl.core.model.events import StepDone, StepStarted
 from pawl.core.model.facts.cluster import Installed
 from pawl.core.model.packages import Capability, PackageInfo, parse_capabilities, resolve
 from pawl.core.model.plan import Target
@@ -102,6 +103,25 @@ async def test_workers_are_staged_before_the_point_of_no_return() -> None:
         worker = StageBinaries(host="worker-1", component="kubelet", version="1.37.0")
         assert worker in actions[:point]
         assert not any(isinstance(action, StageBinaries) for action in actions[point:])
+
+
+@virtual
+async def test_only_workers_are_staged_during_the_first_restarts() -> None:
+    policy = PolicyConfig(approvals=(), soak=SoakConfig(control_plane=1.0, node=1.0))
+    cluster = SimCluster(kubeadm=True, elections=None, policy=policy, workers=2)
+    plan = build_plan(cluster, TARGET)
+    assert (await run_plan(cluster, plan)).outcome == "done"
+    order = [(type(e), getattr(e, "step", "")) for e in cluster.journal.entries]
+
+    def span(kind: type, part: str = "") -> list[int]:
+        ids = [s.id for s in plan.steps if isinstance(s.action, kind) and part in s.id]
+        return sorted(order.index((event, i)) for i in ids for event in (StepStarted, StepDone))
+
+    first, *_, last = span(UpgradeApiServer)
+    assert span(StageBinaries, "kube-apiserver")[-1] < first
+    assert first < span(StageBinaries, "worker")[0] < last < span(StageBinaries, "kubelet/cp")[0]
+    staging = {s.id for s in plan.steps if "/stage/kubelet/" in s.id}
+    assert staging <= {a for s in plan.steps if isinstance(s.action, BackupEtcd) for a in s.after}
 
 
 @virtual

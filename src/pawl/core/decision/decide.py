@@ -25,6 +25,7 @@ from pawl.core.model.actions import (
     EnableEtcdDowngrade,
     MoveEtcdLeader,
     ReplaceMachine,
+    StageBinaries,
     UpgradeNode,
 )
 from pawl.core.model.actions.action import Action
@@ -147,10 +148,18 @@ def decide(
                 return Halt(why=held.why, outcome=WAITING)
         return _may_start(plan, step, view, state, now, policy, running, rollout)
 
-    decisions = []
-    for step in startable:
+    decisions: list[Wait | Halt] = []
+    is_recovering = False
+    for step in sorted(startable, key=lambda s: _start_order(s, state)):
+        is_staging = isinstance(step.action, StageBinaries) and not step.slot
+        if is_staging and is_recovering:
+            continue  # Staging would delay the retry or the cleanup of another step.
         if isinstance(decision := answer(step), Start):
             return decision
+        if not is_staging:
+            is_recovering |= isinstance(decision, Halt) or not decision.approval
+        elif restart := next((s.id for s in running if s.action.on_control_plane), ""):
+            decision = Wait(why=f"{restart} is running.", step=restart)  # An outage is expected.
         decisions.append(decision)
     halts = [a for a in decisions if isinstance(a, Halt)]
     if halts and not running:
@@ -159,6 +168,14 @@ def decide(
     if waits:
         return waits[0]
     return Wait(why=f"{halts[0].why} Waiting for {running[0].id} to finish.", step=running[0].id)
+
+
+def _start_order(step: Step, state: ClusterState) -> int:
+    """Return a sort key that puts staging last. Workers come before the other hosts, because their
+    staging can overlap with a restart."""
+    if not isinstance(step.action, StageBinaries):
+        return 0
+    return 1 if step.action.is_on_worker(state) else 2
 
 
 def _half_done(step: Step, view: RunState, state: ClusterState) -> bool:

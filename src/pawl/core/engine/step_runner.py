@@ -28,6 +28,7 @@ from pawl.core.engine.executor import StepExecutor
 from pawl.core.engine.monitors import Monitors
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.model.actions import BackupEtcd, StageBinaries, StageImages, VerifyUpgrade
+from pawl.core.model.actions.action import Action
 from pawl.core.model.errors import (
     ArtifactError,
     PawlError,
@@ -124,21 +125,21 @@ class StepRunner:
     def can_start(self, step: Step) -> bool:
         """Return whether the step can run concurrently with the running steps.
 
-        Two steps never work on the same host. Binaries are uploaded only while no host is being
-        changed, for example during a soak, because an upload slows down a restart.
+        A step that changes a host never shares it. Staging slows a host down, so it overlaps with a
+        change only if it is on a worker and the change is on the control plane.
         """
-        running = self._active.steps.values()
-        uploads = [s for s in running if isinstance(s.action, StageBinaries)]
-        busy = {
-            h
-            for s in running
-            if not isinstance(s.action, StageBinaries)
-            for h in s.action.affected_hosts
-        }
-        if isinstance(step.action, StageBinaries):
-            return len(uploads) < MAX_CONCURRENT_UPLOADS and not busy
-        touches = step.action.affected_hosts
-        return not touches or (not uploads and not busy.intersection(touches))
+        running = [s.action for s in self._active.steps.values()]
+        uploads = sum(isinstance(a, StageBinaries) for a in (step.action, *running))
+        return uploads <= MAX_CONCURRENT_UPLOADS and all(
+            self._can_overlap(step.action, other) for other in running
+        )
+
+    def _can_overlap(self, a: Action, b: Action) -> bool:
+        if isinstance(b, StageBinaries):
+            return isinstance(a, StageBinaries) or self._can_overlap(b, a)
+        if isinstance(a, StageBinaries) and b.affected_hosts:
+            return b.on_control_plane and a.is_on_worker(self._cluster.state)
+        return set(a.affected_hosts).isdisjoint(b.affected_hosts)
 
     async def capacity_blocker(self, step: Step, state: ClusterState) -> str | None:
         """Return why the cluster lacks the spare capacity to start the step now, or None."""
@@ -260,7 +261,8 @@ class StepRunner:
         The planner has already checked this. The check is repeated here against the live state.
         """
         broken = invariants.broken_by(step.action, state)
-        if broken and self._active.steps.keys() <= {step.id}:
+        others = (s.action for s in self._active.steps.values() if s.id != step.id)
+        if broken and all(isinstance(other, StageBinaries) for other in others):
             raise UnexpectedState(f"it would break an invariant: {' '.join(broken)}")
 
     def internal_step(self, name: str) -> Step:

@@ -53,6 +53,7 @@ def add_point_of_no_return(
         note: Text to append to the step's description.
         prefer: The preferred host to take the snapshot from.
     """
+    draft.frontier, draft.background = (*draft.frontier, *draft.background), ()
     if not draft.steps or not isinstance(draft.steps[-1].action, BackupEtcd):
         back_up(
             draft,

@@ -87,7 +87,7 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
     two_step = draft.target.two_step and skew.can_emulate(target, old) and not finalizing
     emulate = str(old) if two_step else ""
     vip_holders = _hosts_losing_vip(draft.state, target)
-    _stage(draft, target)
+    _stage(draft, target, background=two_step)
     if _needs_canary(draft, target, versions):
         _plan_canary(draft, target)
     _upgrade_all(draft, target, emulate)
@@ -129,18 +129,24 @@ def _hosts_losing_vip(state: ClusterState, target: Version) -> set[str]:
     return {a.host for a in behind if state.holds_address(a.host)}
 
 
-def _stage(draft: Draft, target: Version) -> None:
+def _stage(draft: Draft, target: Version, *, background: bool = False) -> None:
     """Add the steps that stage the new binaries on the control plane hosts and the nodes.
 
     If etcd runs on separate hosts and has a soak, the uploads run during that soak to save time.
+    With `background`, the first restarts wait only for the API servers' binaries.
     """
     earlier = None
     stacked = {m.host for m in draft.state.members} & {a.host for a in draft.state.api_servers}
     if draft.before_soak is not None and not stacked:
         earlier, draft.before_soak = draft.before_soak, None
+    servers = sorted(draft.state.api_servers, key=lambda a: a.host)
     with draft.parallel(earlier):
-        for server in sorted(draft.state.api_servers, key=lambda a: a.host):
-            components: dict[str, ApiServer | Controller | Node] = {API_SERVER: server}
+        for server in servers:
+            if version_of(API_SERVER, server, draft.state) != target:
+                draft.stage("control-plane", server.host, API_SERVER, target, STAGE_DESCRIPTION)
+    with draft.parallel(earlier, background=background):
+        for server in servers:
+            components: dict[str, Controller | Node] = {}
             components |= {c.component: c for c in _controllers(draft) if c.host == server.host}
             if node := combined_restart_node(draft, server.host, target):
                 components["kubelet"] = node

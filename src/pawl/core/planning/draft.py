@@ -33,7 +33,7 @@ from pawl.core.scheduling import predict
 from pawl.core.scheduling.step_durations import DurationHistory
 
 STAGE_DESCRIPTION = (
-    "Stages the new binary on the host and checks that it accepts the current flags, before any "
+    "Stages the new binary on the host and checks that it accepts the current flags, before the "
     "component is stopped."
 )
 """The text that a plan shows for a step that uploads new binaries to a host in advance."""
@@ -93,6 +93,8 @@ class Draft:
     before_soak: tuple[str, ...] | None = None
     """The IDs of the last steps before the etcd soak. Steps that may run during the soak depend
     only on these steps."""
+    background: tuple[str, ...] = ()
+    """The IDs of the staging steps that only the next point of no return has to wait for."""
     previous_containerd: Mapping[str, str] = field(default_factory=dict)
     """For a rollback, the containerd version to restore on each host."""
     maintained: set[str] = field(default_factory=set)
@@ -267,7 +269,9 @@ class Draft:
             self.add(f"{phase}/{version}/stage/{part}{host}", action, why=why)
 
     @contextmanager
-    def parallel(self, earlier: tuple[str, ...] | None = None) -> Iterator[None]:
+    def parallel(
+        self, earlier: tuple[str, ...] | None = None, *, background: bool = False
+    ) -> Iterator[None]:
         """Make the steps added inside this context run in parallel.
 
         The steps depend on the preceding steps but not on each other, and later steps depend on all
@@ -275,12 +279,15 @@ class Draft:
 
         Args:
             earlier: Step IDs to depend on instead of the current frontier, for an earlier start.
+            background: Let later steps start without them, up to the next point of no return.
         """
         before, self._parallel_group = self.frontier, []
         self.frontier = before if earlier is None else earlier
         yield
         added, self._parallel_group = tuple(self._parallel_group), None
-        if earlier not in (None, before):
+        if background:
+            self.frontier, self.background = before, (*self.background, *added)
+        elif earlier not in (None, before):
             self.frontier = (*before, *added)
         elif added:
             self.frontier = added

@@ -80,7 +80,7 @@ def test_nothing_starts_until_this_exact_plan_is_approved() -> None:
 def test_point_of_no_return_needs_its_own_approval() -> None:
     events, state = before("etcd/3.6.14/point-of-no-return")
     staging_steps = [s for s in PLAN.steps if s.id.startswith("control-plane/1.37.0/stage/")]
-    assert started(next_decision(events, state)) == staging_steps[0].id, (
+    assert started(next_decision(events, state)) in {s.id for s in staging_steps}, (
         "staging must continue while waiting for approval"
     )
     for step in staging_steps:
@@ -242,6 +242,19 @@ def test_staging_steps_run_in_parallel() -> None:
     events.append(StepStarted(at=NOW, run="r", step=first, attempt=1))
     second = started(next_decision(events, STATE))
     assert {first, second} == {"etcd/3.6.14/stage/etcd-1", "etcd/3.6.14/stage/etcd-2"}
+
+
+def test_background_staging_does_not_delay_the_retry_of_a_restart() -> None:
+    restart = "control-plane/1.37.0/upgrade/cp-1"
+    events, state = before(restart)
+    events = [e for e in events if "/stage/kubelet/" not in getattr(e, "step", "")]
+    assert started(next_decision(events, state)) == restart
+    events.append(StepStarted(at=NOW, run="r", step=restart, attempt=1))
+    assert "/stage/kubelet/" in started(next_decision(events, state))
+    events.append(StepFailed(at=NOW, run="r", step=restart, why="timed out."))
+    decision = next_decision(events, state)
+    assert isinstance(decision, Wait)
+    assert decision.step == restart
 
 
 def test_wait_names_the_running_step() -> None:

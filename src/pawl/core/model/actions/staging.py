@@ -46,6 +46,11 @@ class StageBinaries(Action, frozen=True, kw_only=True, tag="stage-binaries"):
         ready = host.component(self.component).staged if host and host.reachable else {}
         return bool(expected) and ready.get(self.version) == expected
 
+    def is_on_worker(self, state: ClusterState) -> bool:
+        """Return whether the host is only a worker, so that the control plane is not slowed."""
+        host = state.host(self.host)
+        return host is not None and host.roles == ("worker",)
+
     def after(self, state: ClusterState) -> ClusterState:
         ready = state.installed(self.host, self.component).staged
         ready = {self.version: {}, **ready}
