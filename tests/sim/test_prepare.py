@@ -53,6 +53,14 @@ async def test_run_after_prepare_stages_nothing(kubeadm: bool, elsewhere: bool) 
 
 
 @virtual
+async def test_new_plan_after_prepare_keeps_the_steps_that_check_flags() -> None:
+    session = new_cluster().session()
+    first = await approved(session)
+    assert (await prepare(session)).done
+    assert [s.id for s in (await plan(session, EVERYTHING)).steps] == [s.id for s in first.steps]
+
+
+@virtual
 async def test_prepare_ignores_a_freeze_that_holds_the_run() -> None:
     cluster = new_cluster()
     freeze = Freeze(begin="2000-01-01", until="2100-01-01", reason="holidays")

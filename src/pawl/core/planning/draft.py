@@ -158,8 +158,11 @@ class Draft:
             approval: The approval that the step requires, if the policy enables it.
             keep: Add the step even if its end state is reached, because that state will not last.
         """
+        # Staged files do not prove that the flags were checked, so only a recovery omits the step.
         satisfied = (
-            step_id not in self.stored_steps and action.is_staged(self.state, self.binaries)
+            step_id not in self.stored_steps
+            and action.is_staged(self.state, self.binaries)
+            and (self.is_rollback or bool(interrupted.out_of_service(self.state, self.target)))
             if isinstance(action, StageBinaries)
             else action.is_complete(self.state)
         )
