@@ -12,7 +12,7 @@ from pawl.app.plan import Goal, plan
 from pawl.app.prepare import prepare
 from pawl.app.run import run
 from pawl.core.decision.approvals import approval_names
-from pawl.core.model.errors import Refused, StepFailed
+from pawl.core.model.errors import PawlError, StepFailed
 from pawl.core.model.events import EffectDone
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
@@ -74,13 +74,17 @@ async def test_prepare_ignores_a_freeze_that_holds_the_run() -> None:
 
 
 @virtual
-async def test_prepare_needs_an_approved_plan() -> None:
-    cluster = new_cluster()
+async def test_prepare_stages_an_unapproved_plan_by_name_without_running_kubeadm() -> None:
+    cluster = new_cluster(kubeadm=True)
+    cluster.world.unpullable_images = frozenset({"coredns"})  # Only kubeadm lists this image.
     session = cluster.session()
     upgrade = await plan(session, EVERYTHING)
-    with pytest.raises(Refused, match="pawl approve"):
-        await prepare(session, upgrade.digest)
-    assert cluster.world.changes == []
+    with pytest.raises(PawlError, match="pawl approve"):
+        await prepare(session)
+    assert (await prepare(session, upgrade.digest)).done
+    assert {change.verb for change in cluster.world.changes} == {"stage"}
+    approve(session, upgrade, "plan", by="ana")
+    assert not (await prepare(session)).done
 
 
 @virtual

@@ -189,7 +189,8 @@ async def run(
         Run against a simulated copy of the cluster and list the changes, without making any.
     prepare
         Only copy the plan's binaries and images to the hosts, so that the run is shorter. This
-        starts no run, and works outside of maintenance windows.
+        starts no run, and works outside of maintenance windows. If you name the plan, it needs no
+        approval.
     now
         Ignore maintenance windows and change freezes until the run finishes. The value is the
         reason, which is recorded in the journal.

@@ -27,7 +27,7 @@ from pawl.core.steps.groups import rollout  # noqa: F401
 from pawl.core.steps.groups.control import restore_groups
 from pawl.core.steps.pod_network import delete_test_pods
 from pawl.core.steps.recovery import restore_components, revert_all, revert_unfinished_steps
-from pawl.core.steps.staging import stage_ahead
+from pawl.core.steps.staging import stage_ahead, stage_files
 
 __all__ = [
     "clock_blockers",
@@ -39,4 +39,5 @@ __all__ = [
     "revert_all",
     "revert_unfinished_steps",
     "stage_ahead",
+    "stage_files",
 ]

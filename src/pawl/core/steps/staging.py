@@ -91,10 +91,19 @@ async def stage_ahead(ctx: Context) -> str:
     action = ctx.step.action
     if not isinstance(action, StageBinaries) or action.component == CONTAINERD:
         return await perform(action, ctx)
-    (install,) = action.installs(ctx.state)
-    await _stage_rollback(ctx, await stage(ctx, install), install)
+    note = await stage_files(ctx)
     if action.component == "etcd":
         await v2_store.require_empty(ctx, action.host, action.version)
+    return note
+
+
+async def stage_files(ctx: Context) -> str:
+    """Copy and verify the files of a staging step, without executing any of them."""
+    action = ctx.step.action
+    if not isinstance(action, StageBinaries):
+        return "Skipped, because listing the add-on images runs the new kubeadm."
+    (install,) = action.installs(ctx.state)
+    await _stage_rollback(ctx, await stage(ctx, install), install)
     return f"{action.component} {action.version} is staged on {action.host}."
 
 
