@@ -16,9 +16,7 @@ from pawl.core.drain.planning.forecast import (
     unplanned_changes,
 )
 from pawl.core.engine import ownership
-from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Context
-from pawl.core.engine.gate import MAX_CHECK_SECONDS
 from pawl.core.engine.upgrade_records import record_rollback
 from pawl.core.model import waivers
 from pawl.core.model.actions import (
@@ -199,19 +197,9 @@ async def point_of_no_return(action: PointOfNoReturn, ctx: Context) -> str:
     """
     ctx.progress("checking the hosts, the applications and the links between etcd members.")
     await _require_condition(action, ctx)
-
-    async def check_hosts() -> float:
-        await startup.require_restartable(ctx, *(server.host for server in ctx.state.api_servers))
-        await wait_for_applications(ctx)
-        return ctx.now()
-
-    async def check_links() -> float:  # This mostly waits between two samples.
-        await etcd_health.wait_for_links(ctx)
-        return ctx.now()
-
-    hosts_at, links_at = await gather(lambda check: check(), (check_hosts, check_links))
-    if hosts_at - links_at > MAX_CHECK_SECONDS:
-        await etcd_health.wait_for_links(ctx)
+    await startup.require_restartable(ctx, *(server.host for server in ctx.state.api_servers))
+    await wait_for_applications(ctx)
+    await etcd_health.wait_for_links(ctx)
     snapshot_note = await refresh_snapshot(ctx)
     if snapshot_note:  # A snapshot can take minutes.
         await etcd_health.wait_for_links(ctx)
