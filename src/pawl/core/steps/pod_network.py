@@ -37,7 +37,8 @@ MAX_NODES = 10
 FAILURE_SECONDS = 30.0
 """The time for which a path must keep failing. It is kube-proxy's default sync period."""
 NODE_SECONDS = 180.0
-"""The same time for a node without workloads, whose network plugin may still be starting."""
+"""The same time for a node without workloads, or if only pod startup fails. The network plugin may
+still be starting: Cilium 1.19 is Ready before it has compiled the programs that a new pod needs."""
 RETRY_SECONDS = 3.0
 
 Failures = dict[NetworkPath, dict[str, str]]
@@ -69,11 +70,12 @@ async def require_pod_network(ctx: Context, node: str = "", among: Sequence[str]
     baseline = ctx.view().network_baseline
     if ctx.is_reverting or not expected_paths(baseline, node):
         return
-    deadline = ctx.now() + (NODE_SECONDS if node else FAILURE_SECONDS)
+    began = ctx.now()
     results: dict[str, NodeResult] = {}
     failures: Failures = {}
     while True:
-        is_retry, is_last = bool(results), ctx.now() >= deadline
+        seconds = NODE_SECONDS if node or failures.keys() == {"start"} else FAILURE_SECONDS
+        is_retry, is_last = bool(results), ctx.now() >= began + seconds
         if not node:
             await observe_nodes(ctx)
         nodes = [node] if node else _sample(ctx, among)
