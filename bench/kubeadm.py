@@ -3,8 +3,9 @@
     tools/setup test python bench/kubeadm.py --runs 3
 
 Requires root. Each run upgrades a new lab of three control plane nodes and three workers from
-Kubernetes 1.36.0 and etcd 3.6.8 to 1.37.0 and 3.7.0. The clients connect to the lab's HAProxy.
-bench/_comparison.py describes the measurements.
+Kubernetes 1.36.0 and etcd 3.6.8 to 1.37.0 and 3.7.0. If micromamba is installed and
+PAWL_TEST_NEWEST is not set, it upgrades the prebuilt 1.33.4 and etcd 3.5.33 to 1.34.3 and 3.6.14.
+The clients connect to the lab's HAProxy. bench/_comparison.py describes the measurements.
 """
 
 from __future__ import annotations
@@ -15,8 +16,13 @@ import subprocess
 import sys
 from pathlib import Path
 
+import anyio
+from msgspec.structs import replace
 from rolling_upgrade import ssh_of
 
+from lab.artifacts import lab_store
+from lab.cluster import Lab
+from lab.kubeadm import mirror
 from lab.kubeadm.releases import by_kubeadm, plan_options
 from lab.labs import open_lab
 from pawl.core.adapters.config import load_config
@@ -30,9 +36,9 @@ from support.lab.discovery import run_init, with_lab_settings
 from support.lab.health import wait_until_healthy
 from support.lab.machines import lab_spec
 from support.lab.pawl_process import Pawl
+from support.versions import NEW, NEWEST, OLD
 
-OLD, NEW = "1.36.0", "1.37.0"
-OLD_ETCD, NEW_ETCD = "3.6.8", "3.7.0"
+OLD_ETCD, NEW_ETCD = ("3.6.8", "3.7.0") if NEW in NEWEST else ("3.5.33", "3.6.14")
 KUBECTL = "kubectl --kubeconfig=/etc/kubernetes/admin.conf"
 IGNORE_PREFLIGHT_FLAG = "--ignore-preflight-errors=SystemVerification"
 SOURCES = "/etc/apt/sources.list.d/kubernetes.list"
@@ -87,6 +93,15 @@ class DocumentedUpgrade:
             self.upgrade(host)
 
 
+def publish_default_etcd(lab: Lab) -> None:
+    """Serve the new etcd under kubeadm's default tag, so that both methods install one binary."""
+    fetch = lab_store().resolver.fetch
+    kubeadm = anyio.run(fetch, "kubeadm", NEW).file("kubeadm").path
+    version = mirror.default_tags(kubeadm, NEW)["etcd"].removesuffix("-0")
+    root = Path(f"/proc/{lab.machine('mirror').leader()}/root")
+    mirror.publish_etcd(root, replace(anyio.run(fetch, "etcd", NEW_ETCD), version=version))
+
+
 def run_once(method: str, directory: Path) -> Metrics:
     """Upgrade a new lab with one method, and delete the lab."""
     lab = open_lab(f"bench-{os.getpid()}")
@@ -100,6 +115,7 @@ def run_once(method: str, directory: Path) -> Metrics:
             pawl = Pawl(lab, with_lab_settings(directory, known.artifacts))
             pawl.plan(*plan_options(lab.spec), f"--etcd={NEW_ETCD}")
             return measure_pawl(pawl, clients, NEW)
+        publish_default_etcd(lab)
         return measure(DocumentedUpgrade(lab.dir.config, NEW).run, clients, NEW)
     finally:
         lab.down()

@@ -95,6 +95,17 @@ async def test_only_a_lasting_failure_pauses_even_if_it_begins_in_the_soak(
     assert (await run_plan(cluster, build_plan(cluster, ADD_ON_ONLY))).outcome == outcome
 
 
+@pytest.mark.parametrize(("path", "outcome"), [("start", "done"), ("pod", "paused")])
+@virtual
+async def test_new_plugin_may_delay_pod_startup_but_not_traffic(
+    path: NetworkPath, outcome: str
+) -> None:
+    """The path fails in 20 tests of both nodes, which take 100 simulated seconds."""
+    cluster, pods = with_add_ons(small_cluster(), CILIUM), iter(range(999))
+    cluster.world.network.broken_paths = lambda _: [path] if 2 <= next(pods) < 42 else []
+    assert (await run_plan(cluster, build_plan(cluster, ADD_ON_ONLY))).outcome == outcome
+
+
 @virtual
 async def test_add_on_that_prevents_the_test_pauses_the_run() -> None:
     cluster = with_add_ons(small_cluster(), CILIUM)
