@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.rollback_paths import find_rollback_options
+from pawl.core.engine.runner import StopRequest
 from pawl.core.model.facts import edits
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
@@ -178,6 +179,31 @@ async def test_run_resumes_or_rolls_back_after_the_watchdog(
     await roll_back(reverted := cluster.copy(), plan)
     assert running_components(reverted.state()) == before
     await complete(cluster, plan)
+
+
+@pytest.mark.parametrize(("host", "step"), [("cp-1", "finalize"), ("cp-3", "upgrade")])
+@virtual
+async def test_stop_request_does_not_revert_a_restart(host: str, step: str) -> None:
+    cluster, stop = kubeadm(), StopRequest()
+    plan = build_plan(cluster, FULL_UPGRADE)
+    cluster.world.on("after", "stop", f"{host}/etcd", lambda _: stop.request("Ctrl-C."))
+    result = await run_plan(cluster, plan, stop=stop)
+    server = cluster.state().api_server(host)
+    assert server is not None
+    expected = ("interrupted", "1.37.0", "1.37" if step == "finalize" else "1.36")
+    assert (result.outcome, server.version, server.emulation_version) == expected, result.why
+    assert cluster.state().is_serving(host), result.why
+
+
+@virtual
+async def test_stop_request_before_the_restart_reverts_the_kubelet_package() -> None:
+    cluster, stop = kubeadm(), StopRequest()
+    plan = build_plan(cluster, FULL_UPGRADE)
+    cluster.world.on("after", "switch", "cp-1/kubelet to 1.37.0", lambda _: stop.request("Ctrl-C."))
+    result = await run_plan(cluster, plan, stop=stop)
+    assert result.outcome == "interrupted", result.why
+    assert "Reinstalled kubelet" in result.why
+    assert leftovers(cluster) == set()
 
 
 @pytest.mark.parametrize("effect", ["stop", "switch", "start", "set-flags"])

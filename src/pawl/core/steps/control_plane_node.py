@@ -93,7 +93,7 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
         await kubelet.start()
         if last_member:  # Verify its data before the API server serves it.
             await static_pods.start_pods(ctx, host, ("etcd",))
-            await etcd_health.wait_until_caught_up(ctx, host)
+            await etcd_health.wait_until_caught_up(ctx, host, can_pause=False)
         await static_pods.start_pods(ctx, host, servers)
         rejoined = await _rejoin_early(ctx, action, servers)
         await static_pods.start_pods(ctx, host, [name for name in pods if name in CONTROLLERS])

@@ -209,12 +209,12 @@ def require_same_member(ctx: Context, host: str, state: ClusterState) -> None:
         )
 
 
-async def wait_until_caught_up(ctx: Context, host: str) -> None:
+async def wait_until_caught_up(ctx: Context, host: str, *, can_pause: bool = True) -> None:
     """Wait until an etcd member has caught up with the leader, and then compare the hash of its
     data with that of one other member.
 
     The peer is a follower if possible. Other members are not queried, because hashing blocks
-    writes.
+    writes. Disable `can_pause` if a pause would revert the upgrade of a stopped component.
     """
 
     def is_caught_up(state: ClusterState) -> str | None:
@@ -224,7 +224,9 @@ async def wait_until_caught_up(ctx: Context, host: str) -> None:
         behind = lag(member, state)
         return None if behind < CAUGHT_UP_LAG else f"etcd member {host} is {behind} entries behind."
 
-    state = await ctx.until(is_caught_up, seconds=CATCH_UP_SECONDS, parts=ETCD, interruptible=True)
+    state = await ctx.until(
+        is_caught_up, seconds=CATCH_UP_SECONDS, parts=ETCD, interruptible=can_pause
+    )
     require_same_member(ctx, host, state)
     others = [m for m in state.voters if m.healthy and m.host != host]
     if others:

@@ -53,7 +53,7 @@ async def upgrade_api_server_and_etcd(action: UpgradeApiServerAndEtcd, ctx: Cont
         timeout = ctx.timeouts.apiserver_ready
         await component.Upgrade(ctx, action, parts=SERVING, timeout=timeout).prepare()
     await _restart(ctx, action.member, with_api_server=True)
-    await etcd_health.wait_until_caught_up(ctx, action.host)
+    await etcd_health.wait_until_caught_up(ctx, action.host, can_pause=False)
     note = await api_server.upgrade_api_server(action, ctx)
     return f"{note} Its etcd member runs {action.member.target} with its original data."
 
