@@ -17,7 +17,7 @@ from lab.roles.load_balancer import NODE_PORTS
 from support.lab.cilium import Cilium
 from support.lab.discovery import initialized_pawl
 from support.lab.ecosystem.clients import Request, http_get, succeeds, traffic
-from support.lab.ecosystem.cluster import NODES, WORKERS
+from support.lab.ecosystem.cluster import NODES, START_SECONDS, WORKERS
 from support.lab.fault_injection import eventually
 from support.lab.health import wait_until_healthy
 from support.lab.kubeadm import PROBES, images
@@ -81,8 +81,9 @@ def test_broken_configuration_pauses_before_any_drain_and_is_rolled_back(
     assert (
         "Rollback to" in json.loads(cluster.helm("history", "cilium", "-ojson"))[-1]["description"]
     )
-    for node, request in requests.items():
-        eventually(f"{node} responds", partial(succeeds, request))
+    # Each agent repairs its pods some time after it is Ready, and a request reaches a random pod.
+    repeated = [*requests.values()] * 20
+    eventually("every request succeeds", lambda: all(map(succeeds, repeated)), START_SECONDS)
 
 
 def test_one_plan_upgrades_cilium_and_then_kubernetes(
