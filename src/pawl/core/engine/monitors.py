@@ -6,7 +6,7 @@ import msgspec
 from anyio.abc import TaskGroup
 
 from pawl.core.engine.run_scope import RunScope
-from pawl.core.model.actions import StageBinaries, StageImages
+from pawl.core.model.actions import STAGING_ACTIONS
 from pawl.core.ports.journal import PREPARATION
 from pawl.core.verify.checks.monitor import MetricCheckMonitor, with_addresses
 from pawl.core.verify.checks.silencing import Silencer
@@ -67,6 +67,6 @@ class Monitors:
         return {
             host: with_addresses(self._cluster.state, {host})
             for step in self._live.steps.values()
-            if not isinstance(step.action, StageBinaries | StageImages)
+            if not isinstance(step.action, STAGING_ACTIONS)
             for host in step.action.affected_hosts
         }

@@ -12,7 +12,7 @@ from pawl.core.engine.context import Context, Interrupted
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.engine.step_runner import StepRunner
 from pawl.core.model import events
-from pawl.core.model.actions import StageBinaries, StageImages
+from pawl.core.model.actions import STAGING_ACTIONS, StageBinaries, StageImages
 from pawl.core.model.errors import ArtifactError, StepFailed, Unreachable
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import abbreviate, counted
@@ -24,7 +24,7 @@ Stage = Callable[[Context], Awaitable[str]]
 
 def staging_steps(plan: Plan) -> tuple[Step, ...]:
     """Return the steps that copy binaries and images to hosts, without their dependencies."""
-    staging = (s for s in plan.steps if isinstance(s.action, StageBinaries | StageImages))
+    staging = (s for s in plan.steps if isinstance(s.action, STAGING_ACTIONS))
     return tuple(replace(step, after=()) for step in staging)
 
 

@@ -27,7 +27,7 @@ from pawl.core.engine.context import Context, Interrupted
 from pawl.core.engine.executor import StepExecutor
 from pawl.core.engine.monitors import Monitors
 from pawl.core.engine.run_scope import RunScope
-from pawl.core.model.actions import BackupEtcd, StageBinaries, StageImages, VerifyUpgrade
+from pawl.core.model.actions import STAGING_ACTIONS, BackupEtcd, StageBinaries, VerifyUpgrade
 from pawl.core.model.actions.action import Action
 from pawl.core.model.errors import (
     ArtifactError,
@@ -54,7 +54,7 @@ TRANSIENT_ATTEMPTS = 6
 """The maximum number of tries for a step that keeps raising transient errors. After that, the
 step's attempt counts as failed."""
 UNREACHABLE_DELAY = 2.0
-CANCELABLE_ACTIONS = (StageBinaries, StageImages, BackupEtcd)
+CANCELABLE_ACTIONS = (*STAGING_ACTIONS, BackupEtcd)
 """The types of step that are canceled immediately when the run stops. Their file transfers can take
 minutes, and canceling leaves only a temporary directory."""
 RECOVERY_STEP = "left-out"

@@ -319,6 +319,8 @@ def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: s
             new=_api_server_hosts(draft.state),
             emulated_version=str(old),
         )
+        # List the background steps where they end, so that they show the right rollback path.
+        draft.steps.sort(key=lambda step: step.id in draft.background)
         draft.soak_control_plane(
             f"control-plane/{target}/soak",
             condition=guards,

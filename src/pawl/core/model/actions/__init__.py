@@ -48,6 +48,9 @@ from pawl.core.model.actions.nodes import (
 from pawl.core.model.actions.nodes import NodeAction as NodeAction
 from pawl.core.model.actions.staging import StageBinaries
 
+STAGING_ACTIONS = (StageBinaries, StageImages)
+"""The actions that only copy files to hosts."""
+
 AnyAction = (
     Preflight
     | StageBinaries
