@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Awaitable, Callable
 
 from pawl.core.adapters.hosts import scripts
 from pawl.core.model.facts.cluster import FileChecksums
@@ -21,9 +22,23 @@ WRITE = scripts.load("write")
 A single large `sync` blocks every etcd member on the same disk. Stalls of 0.7 s were measured.
 """
 LISTING = scripts.load("digest", "list_checksums")
-HASH_RUNNING_BINARY = scripts.load("digest", "hash_unit_binary")
+HASH_RUNNING_BINARY = scripts.load("digest", "hash_process", "hash_unit_binary")
 """A script that hashes a unit's running binary through /proc, even if the file was replaced."""
 _LINE = re.compile(r"([0-9a-f]{64}) [ *]([\w.+-]+)")
+
+
+class RunningChecksums:
+    """Remembers the output of hash_process.sh, so that a host hashes each process only once."""
+
+    def __init__(self) -> None:
+        self._outputs: dict[tuple[str, str], str] = {}
+
+    async def read(self, host: str, component: str, run: Callable[[str], Awaitable[str]]) -> str:
+        """Pass the previous output to `run`, and return the checksum, or "" without a process."""
+        output = (await run(self._outputs.pop((host, component), ""))).strip()
+        if re.fullmatch(r"[0-9a-f]{64} [0-9.,]{1,120}", output):
+            self._outputs[host, component] = output
+        return output.partition(" ")[0]
 
 
 def format_checksums(files: FileChecksums) -> str:

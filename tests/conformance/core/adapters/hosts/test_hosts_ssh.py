@@ -441,6 +441,21 @@ async def test_running_checksum_is_taken_from_the_running_process(
         await runtime.running_checksum("h1", "etcd")
 
 
+async def test_running_checksum_follows_a_process_that_executes_another_binary(
+    runtime: Units, systemd: Systemd
+) -> None:
+    argv = ["/bin/sh", "-c", "read -r line; exec /bin/cat"]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as shell:
+        assert shell.stdin
+        assert shell.stdout
+        systemd.runs(shell.pid)
+        for binary in ("/bin/sh", "/bin/cat"):
+            sha256 = hashlib.sha256(Path(binary).read_bytes()).hexdigest()
+            assert [await runtime.running_checksum("h1", "etcd") for _ in range(2)] == [sha256] * 2
+            shell.stdin.write(b"\n\n")
+            shell.stdout.readline()
+
+
 async def test_modified_guard_script_is_reinstalled(
     hosts: SshHosts, connections: Connections, layout: LayoutConfig
 ) -> None:

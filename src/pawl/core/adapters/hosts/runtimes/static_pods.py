@@ -61,7 +61,7 @@ WAIT_FOR_EXIT = _CRICTL + scripts.load("wait_for_pod_exit")
 
 It polls /proc, because each `crictl` call takes CPU time from the component that is shutting down.
 """
-HASH_RUNNING_BINARY = hashing.DIGEST + _CRICTL + scripts.load("hash_pod_binary")
+HASH_RUNNING_BINARY = hashing.DIGEST + _CRICTL + scripts.load("hash_process", "hash_pod_binary")
 """A script that hashes a pod's running binary through /proc, regardless of the image tag."""
 IN_CONTAINER = hashing.DIGEST + _CRICTL + scripts.load("hash_pod_files")
 REJECT_UNTIL_AUTHORIZING = scripts.load("reject_until_authorizing")
@@ -86,6 +86,7 @@ class StaticPods:
         self._layout = layout
         self._timeouts = timeouts
         self._units = Units(hosts, layout, timeouts, containerd_packages=containerd_packages)
+        self._running = hashing.RunningChecksums()
         self._exited_at: dict[tuple[str, str], float] = {}
         """The monotonic time at which each pod's container was seen to exit, by host and
         component."""
@@ -162,11 +163,8 @@ class StaticPods:
     async def running_checksum(self, host: str, component: str) -> str:
         if not self._layout.is_pod(component):
             return await self._units.running_checksum(host, component)
-        return (
-            await self._run_pod_script(
-                host, component, HASH_RUNNING_BINARY, seconds=hashing.TIMEOUT_SECONDS
-            )
-        ).strip()
+        run = partial(self._run_pod_script, host, component, seconds=hashing.TIMEOUT_SECONDS)
+        return await self._running.read(host, component, partial(run, HASH_RUNNING_BINARY))
 
     async def flag_errors(
         self, host: str, component: str, version: str, flags: Sequence[str]

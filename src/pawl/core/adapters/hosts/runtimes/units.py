@@ -14,6 +14,7 @@ import hashlib
 import posixpath
 import time
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from functools import partial
 
 from pawl.core.adapters.artifacts.catalog import RELEASED_WITH
 from pawl.core.adapters.hosts import flagcheck, hashing, scripts, unit_reader
@@ -77,6 +78,7 @@ class Units:
         self._layout = layout
         self._timeouts = timeouts
         self._transfers = Transfers(hosts, timeouts.stage)
+        self._running = hashing.RunningChecksums()
 
     def delivery(self, component: str) -> Delivery:
         if component == CONTAINERD:
@@ -240,7 +242,8 @@ class Units:
 
     async def running_checksum(self, host: str, component: str) -> str:
         argv = ["/bin/sh", "-c", hashing.HASH_RUNNING_BINARY, "sh", self._layout.unit_of(component)]
-        return (await self._hosts.query(host, argv, seconds=hashing.TIMEOUT_SECONDS)).strip()
+        query = partial(self._hosts.query, host, seconds=hashing.TIMEOUT_SECONDS)
+        return await self._running.read(host, component, lambda known: query([*argv, known]))
 
     async def flag_errors(
         self, host: str, component: str, version: str, flags: Sequence[str]

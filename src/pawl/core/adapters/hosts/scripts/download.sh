@@ -20,7 +20,7 @@ fetch() {
 		printf '%s\n' "$url" | timeout "$seconds" wget -q -t 1 -T 10 -O - -i -
 	fi
 }
-if [ -n "$member" ]; then fetch | tar -xzOf - -- "$member"; else fetch; fi | head -c "$bytes" | write "$file"
+if [ -n "$member" ]; then fetch | tar -xzOf - -- "$member"; else fetch; fi | write "$file" "$bytes"
 chmod 0755 -- "$file" # now, because it changes the ctime
 stamp=$(stat -c '%i %s %z' -- "$file")
 if [ "$(digest <"$file")" = "$sum" ]; then

@@ -1,3 +1,3 @@
-# usage: sh -c SCRIPT sh COMPONENT POD (after digest.sh and pod.sh)
+# usage: sh -c SCRIPT sh COMPONENT POD PREVIOUS (after hash_process.sh and pod.sh)
 pid=$(pid) || exit
-[ -z "$pid" ] || digest <"/proc/$pid/exe"
+[ -z "$pid" ] || hash_process "$pid" "$1"

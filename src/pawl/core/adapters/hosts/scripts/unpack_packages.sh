@@ -5,7 +5,7 @@ shift
 for name; do
 	for package in "$name".*; do # such as kubelet.rpm or containerd.io.deb
 		case $package in
-		*.deb) dpkg-deb --fsys-tarfile "$package" | tar -xO "./usr/bin/$name" ;;
+		*.deb) dpkg-deb --fsys-tarfile "$package" | tar -b 128 -xO "./usr/bin/$name" ;;
 		*.rpm)
 			if command -v cpio >/dev/null; then
 				rpm2cpio "$package" | cpio -i --to-stdout "./usr/bin/$name"
