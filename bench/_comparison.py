@@ -32,10 +32,13 @@ from pathlib import Path
 from typing import Any
 
 import httpx2
+import msgspec
 import yaml
 
 from lab.probe import wait
 from lab.roles.load_balancer import NODE_PORTS
+from pawl.core.model.plan import Step
+from pawl.core.scheduling.predict import wall_seconds
 from support.lab.api_user import CONFIG_MAPS, MAX_RETRIES
 from support.lab.ecosystem.clients import Request, http_get, succeeds, traffic
 from support.lab.pawl_process import Pawl, PawlRun, kill_all_runs
@@ -47,6 +50,8 @@ SETTLE_SECONDS = 20
 """The pause before an upgrade, and the time for which the clients continue after it."""
 DURATION = "duration without soaks (s)"
 Metrics = dict[str, float]
+Start = Callable[[], bool] | None
+"""The condition from which the duration counts, or None to count all of it."""
 
 
 def tls_context(kubeconfig: Path) -> ssl.SSLContext:
@@ -148,7 +153,22 @@ class Clients:
             self.api_seconds.append(time.monotonic() - started_at)
 
 
-def measure(upgrade: Callable[[], None], clients: Clients, version: str) -> Metrics:
+def timed(upgrade: Callable[[], None], start: Start) -> float:
+    """Run an upgrade, and return its duration in seconds from the time that `start` holds."""
+    with ThreadPoolExecutor(1) as thread:
+        running = thread.submit(upgrade)
+        while start and not start():
+            if running.done():
+                raise RuntimeError("the upgrade restarted nothing") from running.exception()
+            time.sleep(INTERVAL_SECONDS)
+        started_at = time.monotonic()
+        running.result()
+    return time.monotonic() - started_at
+
+
+def measure(
+    upgrade: Callable[[], None], clients: Clients, version: str, start: Start = None
+) -> Metrics:
     """Run an upgrade under load. Raises `RuntimeError` unless the cluster reaches `version`."""
     with ThreadPoolExecutor(1, initializer=clients.enter_namespace) as network:
         time.sleep(SETTLE_SECONDS)
@@ -158,25 +178,23 @@ def measure(upgrade: Callable[[], None], clients: Clients, version: str) -> Metr
         with ExitStack() as stack:
             requests = traffic(clients.requests, INTERVAL_SECONDS)
             results = network.submit(stack.enter_context, requests).result()
-            started_at = time.monotonic()
-            upgrade()
-            metrics = {DURATION: time.monotonic() - started_at}
+            metrics = {DURATION: timed(upgrade, start)}
             time.sleep(SETTLE_SECONDS)
         metrics["slowest API request (s)"] = max(clients.api_seconds)
         if (versions := network.submit(clients.versions).result()) != {f"v{version}"}:
             raise RuntimeError(f"the upgrade to {version} ended with {sorted(versions)}")
         metrics["lost writes"] = network.submit(clients.lost_writes).result()
     for name, responses in results.items():
-        for start, end in responses.outages():
-            since = time.strftime("%X", time.localtime(start))
-            print(f"{since} {name} had an outage of {end - start:.1f} s", file=sys.stderr)
+        for began, end in responses.outages():
+            since = time.strftime("%X", time.localtime(began))
+            print(f"{since} {name} had an outage of {end - began:.1f} s", file=sys.stderr)
         metrics[f"{name}: requests"] = len(responses.succeeded) + len(responses.failed)
         metrics[f"{name}: failed"] = len(responses.failed)
         metrics[f"{name}: downtime (s)"] = sum(end - start for start, end in responses.outages())
     return metrics | {"load average before the upgrade": load}
 
 
-def measure_pawl(pawl: Pawl, clients: Clients, version: str) -> Metrics:
+def measure_pawl(pawl: Pawl, clients: Clients, version: str, start: Start = None) -> Metrics:
     """Run pawl's approved plan under load."""
 
     def upgrade() -> None:
@@ -185,14 +203,19 @@ def measure_pawl(pawl: Pawl, clients: Clients, version: str) -> Metrics:
         print(run.why(), file=sys.stderr)
 
     try:
-        metrics = measure(upgrade, clients, version)
+        metrics = measure(upgrade, clients, version, start)
     finally:
         kill_all_runs()
     report = pawl.json("report", ok=(0, 1, 3))
     if report["outcome"] != "done":
         raise RuntimeError(f"the run's outcome is {report['outcome']}")
     soaks = soak_seconds(report["steps"])
-    return metrics | {DURATION: metrics[DURATION] - soaks, "soaks (s)": soaks}
+    estimate = wall_seconds(msgspec.convert(pawl.steps, tuple[Step, ...]))
+    return metrics | {
+        DURATION: metrics[DURATION] - soaks,
+        "soaks (s)": soaks,
+        "run relative to its estimate (%)": 100 * (report["end"] - report["start"]) / estimate,
+    }
 
 
 def soak_seconds(steps: list[dict[str, Any]]) -> float:
@@ -220,11 +243,11 @@ def table(results: dict[str, list[Metrics]]) -> str:
     lines = [f"| {' | '.join(row)} |" for row in rows]
     if results.keys() == set(METHODS):
         pawl, baseline = (statistics.median(run[DURATION] for run in results[m]) for m in METHODS)
-        lines.append(f"\npawl took {pawl / baseline:.2f} times as long (target: at most 1).")
+        lines.append(f"\npawl took {pawl / baseline:.2f} times as long.")
     return "\n".join(lines)
 
 
-def parse_arguments(description: str) -> argparse.Namespace:
+def argument_parser(description: str) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description=description, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -235,7 +258,7 @@ def parse_arguments(description: str) -> argparse.Namespace:
         type=Path,
         help="a directory for the results and pawl's state; completed runs in it are not repeated",
     )
-    return parser.parse_args()
+    return parser
 
 
 def compare(args: argparse.Namespace, run_once: Callable[[str, Path], Metrics]) -> None:

@@ -6,6 +6,9 @@ Requires root. Each run upgrades a new lab of three control plane nodes and thre
 Kubernetes 1.36.0 and etcd 3.6.8 to 1.37.0 and 3.7.0. If micromamba is installed and
 PAWL_TEST_NEWEST is not set, it upgrades the prebuilt 1.33.4 and etcd 3.5.33 to 1.34.3 and 3.6.14.
 The clients connect to the lab's HAProxy. bench/_comparison.py describes the measurements.
+
+With --staged, both methods download their packages and images in advance, and the duration counts
+from the first change to a static pod manifest.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ import os
 import shlex
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import anyio
@@ -30,7 +34,7 @@ from pawl.core.model.settings.machines import HostConfig
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
-from _comparison import Clients, Metrics, compare, measure, measure_pawl, parse_arguments
+from _comparison import Clients, Metrics, Start, argument_parser, compare, measure, measure_pawl
 
 from support.lab.discovery import run_init, with_lab_settings
 from support.lab.health import wait_until_healthy
@@ -55,6 +59,8 @@ class DocumentedUpgrade:
         self.config, self.version = load_config(path, offline=True), version
         self.ssh = ssh_of(self.config)
         self.control_planes = self.config.with_role("control-plane")
+        self.hosts = (*self.control_planes, *self.config.with_role("worker"))
+        self.is_staged = False
 
     def run_on(self, host: HostConfig, command: str) -> None:
         """Print a shell command and run it on a host as root. Raise an exception if it fails."""
@@ -71,10 +77,23 @@ class DocumentedUpgrade:
             f"apt-mark hold {package_names}",
         )
 
-    def upgrade(self, host: HostConfig) -> None:
+    def install_kubeadm(self, host: HostConfig) -> None:
         minor = self.version.rpartition(".")[0]
         self.run_on(host, f"sed -i 's#/v[0-9.]*/deb#/v{minor}/deb#' {SOURCES}")
         self.install_packages(host, "kubeadm")
+
+    def stage(self) -> None:
+        """Install kubeadm, and download all other packages and images."""
+        packages = f"kubelet='{self.version}-*' kubectl='{self.version}-*'"
+        for host in self.hosts:
+            self.install_kubeadm(host)
+            self.run_on(host, f"apt-get install -qq -y -d --allow-change-held-packages {packages}")
+            self.run_on(host, f"kubeadm config images pull --kubernetes-version=v{self.version}")
+        self.is_staged = True
+
+    def upgrade(self, host: HostConfig) -> None:
+        if not self.is_staged:
+            self.install_kubeadm(host)
         if host == self.control_planes[0]:
             self.run_on(host, f"kubeadm upgrade plan {IGNORE_PREFLIGHT_FLAG}")
             self.run_on(
@@ -89,7 +108,7 @@ class DocumentedUpgrade:
         self.run_on(self.control_planes[0], f"{KUBECTL} uncordon {host.node_name}")
 
     def run(self) -> None:
-        for host in (*self.control_planes, *self.config.with_role("worker")):
+        for host in self.hosts:
             self.upgrade(host)
 
 
@@ -102,7 +121,15 @@ def publish_default_etcd(lab: Lab) -> None:
     mirror.publish_etcd(root, replace(anyio.run(fetch, "etcd", NEW_ETCD), version=version))
 
 
-def run_once(method: str, directory: Path) -> Metrics:
+def first_restart(lab: Lab) -> Start:
+    """Return a check for whether a static pod manifest has been replaced or removed since now."""
+    roots = (Path(f"/proc/{lab.machine(f'cp-{n}').leader()}/root") for n in (1, 2, 3))
+    directories = [root / "etc/kubernetes/manifests" for root in roots]
+    before = [path.stat().st_mtime_ns for path in directories]
+    return lambda: [path.stat().st_mtime_ns for path in directories] != before
+
+
+def run_once(method: str, directory: Path, *, staged: bool) -> Metrics:
     """Upgrade a new lab with one method, and delete the lab."""
     lab = open_lab(f"bench-{os.getpid()}")
     try:
@@ -110,16 +137,25 @@ def run_once(method: str, directory: Path) -> Metrics:
         wait_until_healthy(lab)
         balancer = str(lab.spec.network.load_balancer)
         clients = Clients(lab.dir.kubeconfig, api=balancer, applications=balancer)
+        start = first_restart(lab) if staged else None
         if method == "pawl":
             known, _ = run_init(lab, directory)
             pawl = Pawl(lab, with_lab_settings(directory, known.artifacts))
             pawl.plan(*plan_options(lab.spec), f"--etcd={NEW_ETCD}")
-            return measure_pawl(pawl, clients, NEW)
+            if staged:
+                pawl("run", "--prepare")
+            return measure_pawl(pawl, clients, NEW, start)
         publish_default_etcd(lab)
-        return measure(DocumentedUpgrade(lab.dir.config, NEW).run, clients, NEW)
+        procedure = DocumentedUpgrade(lab.dir.config, NEW)
+        if staged:
+            procedure.stage()
+        return measure(procedure.run, clients, NEW, start)
     finally:
         lab.down()
 
 
 if __name__ == "__main__":
-    compare(parse_arguments(__doc__), run_once)
+    parser = argument_parser(__doc__)
+    parser.add_argument("--staged", action="store_true", help="stage both methods in advance")
+    args = parser.parse_args()
+    compare(args, partial(run_once, staged=args.staged))

@@ -28,7 +28,7 @@ from lab.versions import ETCD
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
-from _comparison import Clients, Metrics, compare, measure, measure_pawl, parse_arguments
+from _comparison import Clients, Metrics, argument_parser, compare, measure, measure_pawl
 
 from support.lab.kubespray import NODES, deploy, initialize, provided_checkout, wait_for_pods
 from support.lab.machines import lab_spec
@@ -75,7 +75,7 @@ def run_once(kubespray: Kubespray, method: str, directory: Path) -> Metrics:
 
 
 def main() -> None:
-    args, checkout = parse_arguments(__doc__), provided_checkout()
+    args, checkout = argument_parser(__doc__).parse_args(), provided_checkout()
     lab = open_lab(f"bench-{os.getpid()}")
     try:
         lab.up(by_kubeadm(lab_spec(lab.name, OLD, "3.5", workers=len(NODES)), "bare", to=[NEW]))
