@@ -292,9 +292,9 @@ SHARDS = {
         exclusive_labs=_labs("faults_control_plane"),
         parallel_labs=(*_labs("faults_operator"), *_ETCD_FAULTS),
     ),
-    **_campaign((3, 2, 1)),
-    **_campaign((6, 5, 4)),
-    **_campaign((8, 7), "test_checker_detects_a_removed_quorum_check"),
+    **_campaign((1, 2, 3)),
+    **_campaign((4, 5, 6)),
+    **_campaign((7, 8), "test_checker_detects_a_removed_quorum_check"),
     "builds": Tier(
         "Building etcd and regenerating the release data from source",
         suites=(

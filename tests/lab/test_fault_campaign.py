@@ -21,7 +21,14 @@ from lab.cluster import Lab
 from lab.workloads import NAMESPACE
 from support.lab.campaign import checker
 from support.lab.campaign.runner import Campaign, lab_clients, log
-from support.lab.campaign.schedule import HOSTS, schedule
+from support.lab.campaign.schedule import (
+    EARLY_ROLLBACK,
+    ETCD_ONLY,
+    HOSTS,
+    LATE_ROLLBACK,
+    UPGRADE,
+    schedule,
+)
 from support.lab.discovery import initialized_pawl
 from support.lab.fault_injection import NEW as NEW_ETCD
 from support.lab.fault_injection import Cluster, eventually, upgrade_order
@@ -34,16 +41,16 @@ from support.paths import ROOT
 from support.versions import PREBUILT
 
 OLD, NEW = PREBUILT
-SEEDS = [int(seed) for seed in os.environ.get("PAWL_TEST_SEEDS", "3 2 1 6 5 4 8 7").split()]
-"""In the default order, each lab serves a rollback, an etcd upgrade and a Kubernetes upgrade."""
+SEEDS = [int(seed) for seed in os.environ.get("PAWL_TEST_SEEDS", "1 2 3 4 5 6 7 8").split()]
+SHARE_A_LAB = {(EARLY_ROLLBACK, UPGRADE), (UPGRADE, LATE_ROLLBACK), (ETCD_ONLY, UPGRADE)}
+"""The pairs of scenarios in which the second can continue with the cluster of the first."""
 
 
 def seed_parameters() -> Iterator[object]:
     """Yield the seeds, marking those after which the next test needs a new lab."""
     scenarios = [schedule(seed)[0] for seed in SEEDS]
     for seed, scenario, following in zip_longest(SEEDS, scenarios, scenarios[1:]):
-        is_reusable = "rollback" in scenario and following == "Kubernetes upgrade"
-        is_reusable |= "upgrade" not in scenario
+        is_reusable = (scenario, following) in SHARE_A_LAB
         yield pytest.param(seed, marks=() if is_reusable else pytest.mark.irreversible)
 
 
@@ -85,19 +92,30 @@ def test_random_faults_violate_no_guarantee(lab: Lab, tmp_path: Path, seed: int)
     cluster, pawl = Cluster(lab, tmp_path), initialized_pawl(lab, tmp_path)
     clients = lab_clients(lab)
     campaign = Campaign(lab, pawl, faults, clients)
-    is_etcd, old_etcd = scenario.startswith("etcd"), cluster.etcd_versions()[HOSTS[0]]
-    goal = ("--only", "etcd", "--etcd", NEW_ETCD) if is_etcd else ("--to", NEW, "--etcd", "keep")
+    is_etcd, old_etcd = scenario == ETCD_ONLY, cluster.etcd_versions()[HOSTS[0]]
+    goal = ("--only=etcd" if is_etcd else f"--to={NEW}", f"--etcd={NEW_ETCD}")
     may_fail("")
+    if scenario == LATE_ROLLBACK:
+        if f"kube-apiserver:v{OLD}" in images(cluster, "kube-system", "tier=control-plane"):
+            pawl.plan(*goal)
+            pawl.run()
+        wait_until_healthy(lab)
+        pawl.digest = pawl.json("rollback")["digest"]
+        pawl("approve", pawl.digest)
 
     with clients.running():
-        if "rollback" in scenario:
+        if scenario in (EARLY_ROLLBACK, ETCD_ONLY):
             campaign.run("run", pawl.plan(*goal, approve=["plan"]))
             wait_until_healthy(lab)
+            assert NEW_ETCD in cluster.etcd_versions().values()
             campaign.run("rollback", "--to-step", "preflight", "--yes")
             assert_runs(cluster, OLD, old_etcd)
-        if "upgrade" in scenario:
+        if scenario in (UPGRADE, ETCD_ONLY):
             campaign.run("run", pawl.plan(*goal))
-            assert_runs(cluster, *((OLD, NEW_ETCD) if is_etcd else (NEW, old_etcd)))
+            assert_runs(cluster, OLD if is_etcd else NEW, NEW_ETCD)
+        if scenario == LATE_ROLLBACK:
+            campaign.run("run", pawl.digest)
+            assert_runs(cluster, OLD, NEW_ETCD)
 
     samples = clients.samples
     (tmp_path / "samples.json").write_text(json.dumps(samples))
@@ -122,9 +140,14 @@ def without_quorum_check(directory: Path) -> str:
     protects the quorum of stacked etcd.
     """
     shutil.copytree(ROOT / "src/pawl", directory / "pawl")
-    for name, function in (("etcd_health", "_quorum_blocker"), ("static_pods", "stop_blocker")):
-        with (directory / f"pawl/core/steps/{name}.py").open("a") as module:
-            module.write(f"\n{function} = lambda *_: None\n")
+    for name, function, result in (
+        ("etcd_health", "_quorum_blocker", None),
+        ("control_plane_checks", "stop_conditions", ()),
+    ):
+        module = directory / f"pawl/core/steps/{name}.py"
+        source = module.read_text()
+        assert f"def {function}(" in source
+        module.write_text(f"{source}\n{function} = lambda *_, **__: {result}\n")
     return os.pathsep.join([str(directory), os.environ["PYTHONPATH"]])
 
 

@@ -20,7 +20,7 @@ from support.lab.campaign.clients import Clients
 from support.lab.campaign.schedule import HOSTS, Fault
 from support.lab.pawl_process import COMMAND_TIMEOUT_SECONDS, Event, Pawl
 
-RESTARTING_STEP = re.compile(r"/(upgrade|finalize)/cp-\d$")
+RESTARTING_STEP = re.compile(r"/(upgrade|finalize|emulate)/cp-\d$")
 PRINTED_COMMAND = re.compile(r"(?:`|continue with: )pawl (run\b[^`\n]*)")
 MAX_COMMANDS = 3
 """How often pawl may stop after the same fault before the run counts as needing manual repair."""

@@ -6,8 +6,12 @@ from dataclasses import dataclass
 from random import Random
 
 HOSTS = ("cp-1", "cp-2", "cp-3")
-SCENARIOS = {"Kubernetes rollback": 6, "Kubernetes upgrade": 6, "etcd rollback and upgrade": 7}
-"""The number of steps in each scenario that restart a control plane component."""
+EARLY_ROLLBACK, LATE_ROLLBACK = "rollback before finalization", "rollback after completion"
+UPGRADE, ETCD_ONLY = "upgrade", "etcd rollback and upgrade"
+SCENARIOS = (*(EARLY_ROLLBACK, UPGRADE, LATE_ROLLBACK) * 2, ETCD_ONLY, UPGRADE)
+"""The scenarios of seeds 1 to 8. Later seeds repeat them."""
+STEPS = {EARLY_ROLLBACK: 6, UPGRADE: 6, LATE_ROLLBACK: 9, ETCD_ONLY: 7}
+"""The number of steps in each scenario that restart an API server or an etcd member."""
 KINDS = (
     "full partition",
     "partial partition",
@@ -54,11 +58,11 @@ def schedule(seed: int) -> tuple[str, list[Fault]]:
     The last step is left free, because a fault can delay those after it.
     """
     random = Random(seed)
-    scenario, steps = list(SCENARIOS.items())[seed % len(SCENARIOS)]
+    scenario = SCENARIOS[(seed - 1) % len(SCENARIOS)]
     return scenario, [
         Fault(
             kind=kind,
-            step=index * (steps - 1) // len(KINDS),
+            step=index * (STEPS[scenario] - 1) // len(KINDS),
             effects=random.randint(0, 6),
             seconds=random.randint(10, 40),
             hosts=tuple(random.sample(HOSTS, len(HOSTS))),
