@@ -38,7 +38,7 @@ FAILURE_SECONDS = 30.0
 """The time for which a path must keep failing. It is kube-proxy's default sync period."""
 NODE_SECONDS = 180.0
 """The same time for a node without workloads, or if only pod startup fails. The network plugin may
-still be starting: Cilium 1.19 is Ready before it has compiled the programs that a new pod needs."""
+still be starting: Cilium 1.19 is Ready before it has compiled the BPF programs for a new pod."""
 RETRY_SECONDS = 3.0
 
 Failures = dict[NetworkPath, dict[str, str]]
