@@ -9,9 +9,9 @@ from pawl.app.plan import Goal
 from pawl.app.plan import plan as compute_plan
 from pawl.app.report import report_on
 from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
-from pawl.core.model.events import Aborted
+from pawl.core.model.events import Aborted, NetworkBaseline, Resumed
 from pawl.core.model.facts.add_ons import KUBE_PROXY
-from pawl.core.model.plan import Target
+from pawl.core.model.plan import Plan, Target
 from pawl.core.model.pod_network import PATH_NAMES, NetworkPath
 from pawl.core.planning import render
 from pawl.core.report.pod_network import pod_network_notes
@@ -55,13 +55,15 @@ def notes(cluster: SimCluster) -> list[str]:
     return pod_network_notes(cluster.journal.events(RUN))
 
 
-async def roll_back(cluster: SimCluster) -> None:
-    """Roll the run back while no test pod can start on any node."""
-    cluster.world.network.broken_paths = lambda _: ["start"]
+async def plan_rollback(cluster: SimCluster) -> Plan:
     session = cluster.session("back")
     plan = (await prepare_rollback(await find_rollback_options(session, RUN), session)).plan
     assert plan is not None
-    result = await run_plan(cluster, plan, run="run-back")
+    return plan
+
+
+async def roll_back(cluster: SimCluster) -> None:
+    result = await run_plan(cluster, await plan_rollback(cluster), run="run-back")
     assert result.outcome == "done", result.why
 
 
@@ -137,6 +139,7 @@ async def test_broken_node_stays_cordoned_until_it_is_repaired(target: Target, n
 async def test_broken_node_can_be_rolled_back(target: Target, node: str) -> None:
     cluster = with_broken_new_nodes()
     assert node in (await run_plan(cluster, build_plan(cluster, target))).why
+    cluster.world.network.broken_paths = lambda _: ["start"]
     await roll_back(cluster)
     assert {n.kubelet for n in cluster.state().nodes} == {"1.36.0"}
     assert cordoned(cluster) == []
@@ -224,3 +227,45 @@ async def test_node_returns_to_service_if_its_cordon_prevents_the_test_everywher
     cluster.world.network.is_blocked = lambda _: cluster.world.nodes["worker-1"].unschedulable
     assert (await run_plan(cluster, build_plan(cluster, IN_PLACE))).outcome == "done"
     assert "could not run on worker-1" in report_on(cluster.session(), RUN).verdict.summary
+
+
+@pytest.mark.parametrize("has_baseline", [True, False])
+@virtual
+async def test_broken_network_pauses_a_rollback_after_its_last_change(has_baseline: bool) -> None:
+    cluster = small_cluster(kubeadm=True)
+    assert (await run_plan(cluster, build_plan(cluster, IN_PLACE))).outcome == "done"
+    if not has_baseline:
+        cluster.journal.append(NetworkBaseline(at=0.0, run=RUN, results=()))
+    cluster.world.network.broken_paths = lambda _: ["service"]
+    plan = await plan_rollback(cluster)
+    result = await run_plan(cluster, plan, run="run-back")
+    assert result.outcome == "paused"
+    assert "made all its changes" in result.why
+    assert "Service traffic fails" in result.why
+    assert ({n.kubelet for n in cluster.state().nodes}, cordoned(cluster)) == ({"1.36.0"}, [])
+    accept_regressions(cluster.session(), "run-back", by="ana", why="a new firewall rule")
+    cluster.journal.append(Resumed(at=0.0, run="run-back", by="ana"))
+    assert (await run_plan(cluster, plan, run="run-back")).outcome == "done"
+
+
+@virtual
+async def test_rollback_waits_until_traffic_recovers() -> None:
+    """The path fails in 20 tests of both nodes, which take 100 simulated seconds."""
+    cluster, pods = with_broken_cni(), iter(range(999))
+    await run_plan(cluster, build_plan(cluster, ADD_ON_ONLY))
+    cluster.world.network.broken_paths = lambda _: ["pod"] if next(pods) < 40 else []
+    await roll_back(cluster)
+    assert next(pods) > 40
+
+
+@pytest.mark.parametrize("gap", ["none", "no DNS pod", "no baseline", "broken before"])
+@virtual
+async def test_cluster_without_workers_is_rolled_back(gap: str) -> None:
+    cluster = small_cluster(kubeadm=True, workers=0)
+    if gap != "none":
+        cluster.world.network.broken_paths = lambda _: ["dns"]
+        cluster.world.network.obstacle = None if gap == "broken before" else "no Ready CoreDNS pod"
+    assert (await run_plan(cluster, build_plan(cluster, IN_PLACE))).outcome == "done"
+    if gap == "no baseline":
+        cluster.journal.append(NetworkBaseline(at=0.0, run=RUN, results=()))
+    await roll_back(cluster)

@@ -64,6 +64,8 @@ def pause_for(
         if before_drain
         else f"The application health check failed:\n{details}{ctx.rollback_advice()}"
     )
+    if ctx.plan.is_rollback and not before_drain:
+        summary = f"The rollback has made all its changes, but a check failed:\n{details.rstrip()}"
     why = (
         f"{summary}\n"
         f"To continue instead, fix the cause or accept it with `{accept_command(ctx.run)}`, then "

@@ -53,7 +53,7 @@ from pawl.core.steps.backup import refresh_snapshot
 from pawl.core.steps.executors import performs
 from pawl.core.steps.groups.replacement import settle_replacements
 from pawl.core.steps.groups.template import terraform_note
-from pawl.core.steps.pod_network import require_pod_network, take_baseline
+from pawl.core.steps.pod_network import require_pod_network, take_baseline, verify_reverted_network
 from pawl.core.steps.static_pods import pending_mirror_pods_note
 
 CHECK_INTERVAL_SECONDS = 5.0
@@ -407,12 +407,13 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
     if await wait_for_applications(ctx):
         await ctx.observe_all()
     await etcd_health.compare_hashes(ctx, only_ready=True)
+    network_note = await verify_reverted_network(ctx)
     ctx.record(StateObserved(when="after", state=ctx.state, **ctx.stamp()))
     return (
         "every component runs the planned version, and all temporary changes are reverted."
         f"{_late_nodes_note(ctx)}{''.join(f' {it}' for it in shrunken_pools(ctx.plan, ctx.state))}"
         f"{await pending_mirror_pods_note(ctx) if ctx.plan.is_rollback else ''}"
-        f"{await terraform_note(ctx)}"
+        f"{network_note}{await terraform_note(ctx)}"
     ) + await cleanup.remove_unneeded(ctx)
 
 

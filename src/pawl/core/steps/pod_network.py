@@ -1,7 +1,7 @@
 """Test the pod network after an add-on change and before a node receives workloads.
 
 A broken network plugin can leave every pod Ready, because the kubelet probes only its local pods.
-Only a path that worked at the preflight can pause the run. Rollbacks and aborts run no tests.
+Only a path that worked at the preflight can pause the run. A rollback tests only at its end.
 """
 
 from __future__ import annotations
@@ -13,6 +13,8 @@ from msgspec.structs import replace
 
 from pawl.core.drain.execution.node_markers import observe_nodes
 from pawl.core.engine.context import Context
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.actions import InstallAddOn, SetAddOnImages, UpgradeKubeProxy
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.events import NetworkBaseline, NetworkTested
 from pawl.core.model.facts.markers import IMAGE_CHECK
@@ -37,9 +39,11 @@ MAX_NODES = 10
 FAILURE_SECONDS = 30.0
 """The time for which a path must keep failing. It is kube-proxy's default sync period."""
 NODE_SECONDS = 180.0
-"""The same time for a node without workloads, or if only pod startup fails. The network plugin may
-still be starting: Cilium 1.19 is Ready before it has compiled the BPF programs for a new pod."""
+"""The same time for a node without workloads, in a rollback, or if only pod startup fails. The
+plugin may still be starting: Cilium 1.19 is Ready before it has compiled its BPF programs."""
 RETRY_SECONDS = 3.0
+_UNKNOWN_BASELINE = (NodeResult(node="", passed=tuple(PATH_NAMES), not_run="unknown"),)
+"""Expects every path to work, but does not require that the test can run on every node."""
 
 Failures = dict[NetworkPath, dict[str, str]]
 """The cause of each failure, by path and node."""
@@ -68,13 +72,33 @@ async def require_pod_network(ctx: Context, node: str = "", among: Sequence[str]
             and the run is paused.
     """
     baseline = ctx.view().network_baseline
-    if ctx.is_reverting or not expected_paths(baseline, node):
-        return
+    if not ctx.is_reverting and expected_paths(baseline, node):
+        await _require_paths(ctx, baseline, node, among)
+
+
+async def verify_reverted_network(ctx: Context) -> str:
+    """Compare the pod network with the upgrade's baseline if a rollback has reverted an add-on, and
+    return a note about any gaps. This can pause the run, so it must follow the last change."""
+    origin, kinds = ctx.plan.origin, (InstallAddOn, SetAddOnImages, UpgradeKubeProxy)
+    if origin is None or not any(isinstance(step.action, kinds) for step in ctx.plan.steps):
+        return ""
+    baseline = read_run_state(ctx.ports.journal, origin.run).network_baseline
+    if not baseline and (obstacle := await ctx.ports.pod_network.obstacle()):
+        return f" Not checked: the pod network ({obstacle})."
+    if not ctx.view().aborted and (not baseline or expected_paths(baseline, "")):
+        await _require_paths(ctx, baseline or _UNKNOWN_BASELINE)
+    return "".join(f" {gap}" for gap in describe_gaps(baseline))
+
+
+async def _require_paths(
+    ctx: Context, baseline: Sequence[NodeResult], node: str = "", among: Sequence[str] = ()
+) -> None:
     began = ctx.now()
     results: dict[str, NodeResult] = {}
     failures: Failures = {}
     while True:
-        seconds = NODE_SECONDS if node or failures.keys() == {"start"} else FAILURE_SECONDS
+        may_be_starting = node or ctx.plan.is_rollback or failures.keys() == {"start"}
+        seconds = NODE_SECONDS if may_be_starting else FAILURE_SECONDS
         is_retry, is_last = bool(results), ctx.now() >= began + seconds
         if not node:
             await observe_nodes(ctx)
@@ -88,7 +112,7 @@ async def require_pod_network(ctx: Context, node: str = "", among: Sequence[str]
         is_doubtful = node in required - failing and results[node].not_run
         if is_doubtful and await _is_blocked_elsewhere(ctx, node):
             required = set()
-        failures = _failures(ctx, [*results.values()], required | failing)
+        failures = _failures(ctx, baseline, [*results.values()], required | failing)
         if failures and node:
             await cordon(ctx, node)
         is_complete = is_retry or not any(r.not_run for r in results.values())
@@ -156,17 +180,19 @@ async def _test(ctx: Context, nodes: Sequence[str], *, new_service: bool) -> lis
         return await ctx.ports.pod_network.test(nodes, new_service=new_service)
 
 
-def _failures(ctx: Context, results: Sequence[NodeResult], required: set[str]) -> Failures:
+def _failures(
+    ctx: Context, baseline: Sequence[NodeResult], results: Sequence[NodeResult], required: set[str]
+) -> Failures:
     """Return the failures that are new since the baseline and that the operator has not accepted.
     On the `required` nodes, a test that cannot run counts as a failure."""
-    view, failures = ctx.view(), Failures()
+    failures = Failures()
     for result in results:
         failed = result.failed
         if result.not_run and result.node in required:
             failed = {"start": f"the test can no longer run: {result.not_run}"}
         for path, cause in failed.items():
             accepted = ctx.accepted_regressions & {_subject(path, n) for n in ("*", result.node)}
-            if not accepted and path in expected_paths(view.network_baseline, result.node):
+            if not accepted and path in expected_paths(baseline, result.node):
                 failures.setdefault(path, {})[result.node] = cause
     return failures
 
