@@ -103,7 +103,7 @@ def log_path(state: Path, run: str) -> Path:
 @contextmanager
 def log_to_file(state: Path, run: str, max_bytes: int = MAX_FILE_BYTES) -> Iterator[Path]:
     """Append the log records of the current async task and its child tasks to the debug log of a
-    run.
+    run. Warnings also go to standard error.
 
     Args:
         state: The state directory of the cluster.
@@ -119,9 +119,13 @@ def log_to_file(state: Path, run: str, max_bytes: int = MAX_FILE_BYTES) -> Itera
     handler = _PrivateFileHandler(path, maxBytes=max_bytes, backupCount=ROTATED_FILES)
     handler.setLevel(READ)
     handler.addFilter(lambda _: _CURRENT_LOG.get() is handler)
+    handlers = logging.getLogger("pawl").handlers
+    is_verbose = any(isinstance(h, _StderrHandler) and h.level <= CHANGE for h in handlers)
+    warnings = _StderrHandler(logging.WARNING)
+    warnings.addFilter(lambda _: _CURRENT_LOG.get() is handler and not is_verbose)
     token = _CURRENT_LOG.set(handler)
     try:
-        with _attached(handler):
+        with _attached(handler), _attached(warnings):
             yield path
     finally:
         _CURRENT_LOG.reset(token)

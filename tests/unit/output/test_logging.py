@@ -16,7 +16,7 @@ from pawl.core.adapters.call_log import logged, run_logged
 from pawl.core.adapters.packs import commands
 from pawl.core.formats.log_excerpt import relevant_lines
 from pawl.core.model.redaction import redact, redact_arguments, redact_document
-from pawl.output.logs import ROTATED_FILES, log_to_file
+from pawl.output.logs import ROTATED_FILES, log_to_file, log_to_stderr
 
 SECRET = "s3cr3tvalue"
 LOG = logging.getLogger("pawl.test")
@@ -205,3 +205,15 @@ def test_excerpt_omits_errors_of_the_process_that_was_stopped_for_the_upgrade() 
     restart = "Stopped etcd.service - etcd.\nStarted etcd.service - etcd.\n"
     assert relevant_lines(f"{old}error: unknown flag\n{restart}") == ["error: unknown flag"]
     assert "error: http: Server closed" in relevant_lines(old)
+
+
+def test_warning_of_a_run_is_printed_once_with_any_verbosity(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with log_to_file(tmp_path, "run"):
+        LOG.info("change")
+        LOG.warning("first")
+    with log_to_stderr(1), log_to_file(tmp_path, "run"):
+        LOG.warning("second")
+    lines = capsys.readouterr().err.splitlines()
+    assert [line.split()[-1] for line in lines] == ["first", "second"]

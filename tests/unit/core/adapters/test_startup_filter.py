@@ -28,4 +28,10 @@ def test_rule_is_deleted_once_the_server_authorizes_requests(tmp_path: Path) -> 
 
 
 def test_iptables_error_does_not_prevent_the_start(tmp_path: Path) -> None:
-    assert len(run_script(tmp_path, 1)) == 1
+    assert run_script(tmp_path, 1)[1:] == ["iptables failed: "]
+
+
+def test_missing_curl_is_reported() -> None:
+    script = f"command() {{ false; }}; iptables() {{ false; }}\n{REJECT_UNTIL_AUTHORIZING}"
+    output = subprocess.check_output(["sh", "-c", script, "sh", "6443"], text=True)
+    assert output == "curl is not installed\n"

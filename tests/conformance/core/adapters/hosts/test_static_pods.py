@@ -6,8 +6,10 @@ import hashlib
 import os
 import stat
 from collections.abc import AsyncIterator, Iterator
+from contextlib import aclosing
 from pathlib import Path
 
+import anyio
 import msgspec
 import pytest
 from msgspec.structs import replace
@@ -19,6 +21,7 @@ from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.ports.hosts import HostRelease, StagedFile
+from pawl.output.logs import log_to_file
 from support.fake_kubelet import kubelet
 from support.sshd import SSHD, sshd
 
@@ -310,3 +313,31 @@ async def test_host_without_crictl_is_read_from_its_manifests(
         "up",
         "3.6.14",
     )
+
+
+@pytest.mark.parametrize("has_time_match", [True, False])
+async def test_iptables_rule_outlives_the_sudo_session_or_pawl_warns(
+    layout: LayoutConfig, tmp_path: Path, capsys: pytest.CaptureFixture[str], has_time_match: bool
+) -> None:
+    calls, status = tmp_path / "calls", tmp_path / "status"
+    status.write_text("403")
+    iptables = f'echo "$*" >>{calls}; echo "no time match" >&2; exit {int(not has_time_match)}'
+    with sshd(tmp_path, user="ops") as ssh, log_to_file(tmp_path, "run"):
+        kubelet(ssh, tmp_path / "manifests", "1.36.0")
+        manifest = (tmp_path / "manifests/etcd.yaml").read_text().replace("etcd", "kube-apiserver")
+        saved = tmp_path / "var/epoch.stopped/kube-apiserver/pod.yaml"
+        saved.parent.mkdir(parents=True)
+        saved.write_text(manifest.replace("1.36.0-0", "v1.36.0"))
+        for name, script in (("iptables", iptables), ("curl", f"cat {status}")):
+            (tmp_path / "sshd-bin" / name).write_text(f"#!/bin/sh\n{script}\n")
+            (tmp_path / "sshd-bin" / name).chmod(0o755)
+        async with aclosing(Connections(ssh, Inventory([H1]))) as opened:
+            hosts = SshHosts(opened, layout, TimeoutConfig())
+            pods = StaticPods(hosts, layout, TimeoutConfig(), proxied_port=6443)
+            await pods.start("h1", "kube-apiserver", 1)
+    assert ("no time match" in capsys.readouterr().err) != has_time_match
+    assert " -D " not in calls.read_text()
+    status.write_text("200")
+    with anyio.fail_after(120):
+        while has_time_match and " -D " not in calls.read_text():
+            await anyio.sleep(0.1)

@@ -14,6 +14,7 @@ This works because the official images contain the released binaries.
 from __future__ import annotations
 
 import asyncio
+import logging
 import posixpath
 import time
 from collections.abc import Collection, Sequence
@@ -33,6 +34,7 @@ from pawl.core.model.facts.images import image_of
 from pawl.core.model.packages import Capability
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig
+from pawl.core.model.text import single_line
 from pawl.core.ports.hosts import Delivery, HostRelease, StagedFile
 
 POLL_SECONDS = 0.5
@@ -274,10 +276,19 @@ class StaticPods:
             )
 
     async def _reject_until_authorizing(self, host: str, manifest: Manifest, epoch: int) -> None:
-        """Reject remote connections while the API server starts, if it listens on loopback."""
+        """Reject remote connections while the API server starts, or log a warning."""
+        reason = "the API server does not listen on all addresses"
         if value_of(manifest.flags, "--bind-address") in (None, "0.0.0.0", "::"):
             port = str(self._proxied_port)
-            await self._hosts.guarded(host, epoch, "script", REJECT_UNTIL_AUTHORIZING, port)
+            script = REJECT_UNTIL_AUTHORIZING
+            reason = single_line(await self._hosts.guarded(host, epoch, "script", script, port))
+        if reason:
+            logging.getLogger("pawl.ssh").warning(
+                "Clients may receive 403 Forbidden while the API server on %s starts, because pawl "
+                "cannot add its temporary iptables rule (%s). See docs/how-to/kubespray.md.",
+                host,
+                reason,
+            )
 
     async def _wait_for_container(
         self, host: str, component: str, *, runs: bool, seconds: float
