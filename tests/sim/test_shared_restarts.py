@@ -18,6 +18,7 @@ from pawl.core.planning.rollback.paths import previous_version_path
 from pawl.core.preflight.default_etcd import MINIMUM
 from pawl.core.preflight.drift import detect_drift
 from pawl.core.release_data.store import ReleaseData
+from pawl.core.scheduling import predict
 from pawl.simulator.cluster import SimCluster
 from support.sim.errors import POLICY, leftovers
 from support.sim.faults import CrashAfterEffect
@@ -249,3 +250,11 @@ async def test_default_rollback_of_a_completed_upgrade_keeps_etcd() -> None:
     assert "downgrade" in {p.path.name for p in found.paths}
     await follow_rollback_path(cluster, found, path)
     assert (versions(cluster)["etcd"], versions(cluster)["kube-apiserver"]) == ({NEW}, {"1.36.0"})
+
+
+@virtual
+async def test_estimate_overlaps_restarts_only_with_the_staging_of_workers() -> None:
+    times = predict.schedule(build_plan(kubeadm(), FULL_UPGRADE).steps)
+    restarted = max(times[f"{BASE}/upgrade/cp-{n}"][1] for n in (1, 2, 3))
+    assert times[f"{BASE}/stage/kubelet/worker-1"][0] < restarted
+    assert min(times[f"{BASE}/stage/kubelet/cp-{n}"][0] for n in (1, 2, 3)) >= restarted

@@ -104,7 +104,8 @@ def schedule(
     """Return the predicted start and end time of each remaining step, in seconds from now.
 
     Steps run in parallel where their dependencies and slots allow it, with at most
-    `MAX_CONCURRENT_UPLOADS` concurrent uploads.
+    `MAX_CONCURRENT_UPLOADS` concurrent uploads. Uploads to a control plane host wait for the
+    earlier changes to the control plane, as in `StepRunner.can_start`.
 
     Args:
         steps: The steps of the plan.
@@ -112,7 +113,8 @@ def schedule(
         spent: The seconds that each running step has already taken.
         durations: Corrected durations in seconds, which replace the plan's predictions.
     """
-    free = [0.0] * MAX_CONCURRENT_UPLOADS
+    uploads = {is_delayed: [0.0] * MAX_CONCURRENT_UPLOADS for is_delayed in (False, True)}
+    changed_until: dict[str, float] = {}
     found: dict[str, tuple[float, float]] = {}
     rollouts: defaultdict[str, _RolloutTimes] = defaultdict(_RolloutTimes)
     for step in steps:
@@ -124,9 +126,15 @@ def schedule(
         total = step.seconds if durations is None else durations[step.id]
         remaining = max(0.0, total - (spent or {}).get(step.id, 0.0))
         if isinstance(step.action, StageBinaries):
+            is_delayed = step.action.host in changed_until
+            if is_delayed and step.id not in (spent or {}):
+                begin = max(begin, *changed_until.values())
+            free = uploads[is_delayed]
             slot = min(range(MAX_CONCURRENT_UPLOADS), key=free.__getitem__)
             begin = max(begin, free[slot])
             free[slot] = begin + remaining
+        elif step.action.on_control_plane:
+            changed_until |= dict.fromkeys(step.action.affected_hosts, begin + remaining)
         if step.slot:
             rollout = rollouts[step.slot.rollout]
             if step.id not in (spent or {}):
