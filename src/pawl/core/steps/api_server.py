@@ -26,9 +26,9 @@ from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Host
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.balancing import BalancerTiming
-from pawl.core.model.version import Minor
+from pawl.core.model.version import Minor, Version
 from pawl.core.ports.balancer import Balancer
-from pawl.core.preflight import drift
+from pawl.core.preflight import drift, skew
 from pawl.core.steps import component, controllers
 from pawl.core.steps.control_plane_checks import SERVING, can_drain, serving_blocker
 from pawl.core.steps.executors import performs
@@ -44,7 +44,12 @@ just stopped. A restart takes about as long, so it would not help during a short
 async def upgrade_api_server(action: UpgradeApiServer, ctx: Context) -> str:
     installed = (await wait_for_host(ctx, action.host)).component(COMPONENT)
     is_old = installed.selected_version == action.source
-    await _restart(ctx, action, flags.emulated_minor(installed.flags) if is_old else "")
+    previous = flags.emulated_minor(installed.flags) if is_old else ""
+    source, minor = Version.parse(action.source or action.target), Minor.parse(action.target)
+    if ctx.plan.target.two_step and skew.can_emulate(source, minor):
+        # An earlier attempt may have removed the flag. A failed rollback must not finalize.
+        previous = previous or str(minor)
+    await _restart(ctx, action, previous)
     emulates = f", emulates {action.emulate}" if action.emulate else ""
     return f"API server {action.host} runs {action.target}{emulates} and is ready."
 

@@ -1,0 +1,32 @@
+"""Faults that interrupt the restart of a kubeadm control plane node, or its rollback."""
+
+from __future__ import annotations
+
+import pytest
+
+from pawl.simulator.cluster import SimCluster
+from support.sim.errors import POLICY
+from support.sim.faults import CrashAfterEffect
+from support.sim.harness import FULL_UPGRADE, Crash, run_plan, versions, virtual
+from support.sim.rollback import crash_upgrade, rollback_plan_for
+
+BASE = "control-plane/1.37.0"
+
+
+def kubeadm() -> SimCluster:
+    cluster = SimCluster(kubeadm=True, policy=POLICY, elections=None, workers=1, workloads=False)
+    cluster.world.etcd.lead("cp-1")
+    return cluster
+
+
+@virtual
+async def test_resumed_rollback_that_fails_restores_the_emulation() -> None:
+    cluster = kubeadm()
+    plan = await crash_upgrade(cluster, FULL_UPGRADE, f"{BASE}/backup", "snapshot")
+    back, kill = rollback_plan_for(cluster, plan), CrashAfterEffect("start", "cp-3/kube-apiserver")
+    cluster.world.crashing.add(("kube-apiserver@cp-3", "1.36.0"))
+    with pytest.raises(Crash):
+        await run_plan(cluster, back, run="back", hook=kill)
+    result = await run_plan(cluster, back, run="back")
+    assert "Rolled back: kube-apiserver 1.37.0" in result.why
+    assert versions(cluster)["emulates"] == {"1.36"}
