@@ -8,7 +8,7 @@ from pawl.simulator.cluster import SimCluster
 from support.sim.errors import POLICY
 from support.sim.faults import CrashAfterEffect
 from support.sim.harness import FULL_UPGRADE, Crash, run_plan, versions, virtual
-from support.sim.rollback import crash_upgrade, rollback_plan_for
+from support.sim.rollback import KillAt, crash_upgrade, rollback_plan_for
 
 BASE = "control-plane/1.37.0"
 
@@ -30,3 +30,13 @@ async def test_resumed_rollback_that_fails_restores_the_emulation() -> None:
     result = await run_plan(cluster, back, run="back")
     assert "Rolled back: kube-apiserver 1.37.0" in result.why
     assert versions(cluster)["emulates"] == {"1.36"}
+
+
+@virtual
+async def test_resumed_step_keeps_a_pod_that_has_recovered_from_its_crashes() -> None:
+    cluster, step = kubeadm(), f"{BASE}/upgrade/cp-2"
+    plan = await crash_upgrade(cluster, FULL_UPGRADE, step, "start")
+    cluster.world.hosts["cp-2"].units["etcd"].restarts = 2
+    with pytest.raises(Crash):
+        await run_plan(cluster, plan, hook=KillAt(step, "enable-balancer"))
+    assert cluster.world.hosts["cp-2"].units["etcd"].version == FULL_UPGRADE.etcd

@@ -276,7 +276,9 @@ def start_failure_check(before_start: Host, component: str) -> Condition:
     `before_start` is the host as observed before the start. A reboot invalidates that comparison,
     so the check then raises `Temporary` and the step is retried.
     """
-    host = before_start.name
+    host, before = before_start.name, before_start.component(component)
+    # A fault may have restarted a pod that an earlier attempt started.
+    earlier = before.restarts if before.pod and before.up else 0
 
     def check(state: ClusterState) -> str | None:
         found = state.host(host)
@@ -285,7 +287,7 @@ def start_failure_check(before_start: Host, component: str) -> Condition:
         if found.boot_id != before_start.boot_id:
             raise Temporary(f"{host} was rebooted while {component} started.", delay=2.0)
         it = found.component(component)
-        if it.restarts >= CRASHES:
+        if it.restarts - earlier >= CRASHES:
             return f"{component} on {host} crashed {it.restarts} times after its start."
         if it.state in ("failed", "down", ""):
             return f"{component} on {host} exited right after its start ({it.state or 'gone'})."
