@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+import anyio
 import pytest
 
+from pawl.core.engine.effects import Effect, NoHook
+from pawl.core.model.errors import Unreachable
 from pawl.simulator.cluster import SimCluster
-from support.sim.errors import POLICY
+from support.sim.errors import POLICY, leftovers
 from support.sim.faults import CrashAfterEffect
-from support.sim.harness import FULL_UPGRADE, Crash, run_plan, versions, virtual
+from support.sim.gate_sweep import Intercepted
+from support.sim.harness import FULL_UPGRADE, Crash, build_plan, run_plan, versions, virtual
 from support.sim.rollback import KillAt, crash_upgrade, rollback_plan_for
 
 BASE = "control-plane/1.37.0"
@@ -40,3 +46,25 @@ async def test_resumed_step_keeps_a_pod_that_has_recovered_from_its_crashes() ->
     with pytest.raises(Crash):
         await run_plan(cluster, plan, hook=KillAt(step, "enable-balancer"))
     assert cluster.world.hosts["cp-2"].units["etcd"].version == FULL_UPGRADE.etcd
+
+
+@virtual
+async def test_stalled_staging_does_not_keep_the_api_server_of_a_failed_step_down() -> None:
+    cluster, stalls = kubeadm(), []
+    session = cluster.session()
+
+    async def stall(method: str, call: Any) -> Any:
+        if method == "stage" and call.args[0] == "worker-1":
+            stalls.append("began")
+            await anyio.sleep(600.0)
+            stalls.append("ended")
+        return await call()
+
+    class Fault(NoHook):
+        async def before(self, effect: Effect) -> None:
+            if effect.name == "switch":
+                raise Unreachable("timed out.")
+
+    session.runtime = Intercepted(session.runtime, stall)  # type: ignore[assignment]
+    result = await run_plan(cluster, build_plan(cluster), session=session, hook=Fault())
+    assert (result.outcome, leftovers(cluster), set(stalls)) == ("failed", set(), {"began"})

@@ -183,6 +183,9 @@ class StepRunner:
             return  # The step stays in progress, and starts again when the run resumes.
         except (Temporary, Unreachable) as error:
             self._record_failure(step, str(error))
+            if step.action.on_control_plane:  # Its components are restored only if no step runs.
+                for transfer in self._active.cancelable.values():
+                    transfer.cancel()
         except (StepFailed, ArtifactError, Refused) as error:
             if not await self._has_lost_worker(step):
                 self._active.failed = self._active.failed or f"{step.id}: {error}"
