@@ -11,7 +11,7 @@ from pawl.core.engine.effects import Effect, NoHook
 from pawl.core.model.errors import Unreachable
 from pawl.simulator.cluster import SimCluster
 from support.sim.errors import POLICY, leftovers
-from support.sim.faults import CrashAfterEffect
+from support.sim.faults import CrashAfterEffect, OnStepStart
 from support.sim.gate_sweep import Intercepted
 from support.sim.harness import FULL_UPGRADE, Crash, build_plan, run_plan, versions, virtual
 from support.sim.rollback import KillAt, crash_upgrade, rollback_plan_for
@@ -68,3 +68,18 @@ async def test_stalled_staging_does_not_keep_the_api_server_of_a_failed_step_dow
     session.runtime = Intercepted(session.runtime, stall)  # type: ignore[assignment]
     result = await run_plan(cluster, build_plan(cluster), session=session, hook=Fault())
     assert (result.outcome, leftovers(cluster), set(stalls)) == ("failed", set(), {"began"})
+
+
+@virtual
+async def test_node_whose_kubelet_starts_late_is_drained_and_configured() -> None:
+    cluster, step = kubeadm(), f"{BASE}/finalize/cp-1"
+    world = cluster.world
+
+    def delay_kubelet() -> None:
+        world.stop(world.hosts["cp-1"], "kubelet")
+        world.later(0.3, lambda: world.start(world.hosts["cp-1"], "kubelet"))
+
+    kill, fault = KillAt(step, "switch"), OnStepStart(step, delay_kubelet)
+    with pytest.raises(Crash):
+        await run_plan(cluster, build_plan(cluster), hook=kill, listener=fault)
+    assert {"cordon", "kubeadm-upgrade"} <= {e.name for e in kill.effects}

@@ -68,8 +68,11 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
     )
 
     # kubeadm needs the API, so it runs before anything is stopped.
-    all_running = all(before.component(name).up for name in ("kubelet", *pods))
-    is_untouched = all_running and before.component("kubelet").running_version != action.target
+    unit = before.component("kubelet")
+    # After a boot, SSH can be available before the kubelet has started.
+    is_pending = not unit.stopped_by_pawl and unit.selected_version != action.target
+    is_old = unit.running_version != action.target if unit.up else is_pending
+    is_untouched = is_old and all(before.component(name).up for name in pods)
     if is_untouched or nodes.is_in_maintenance(ctx):
         await nodes.drain_and_maintain(ctx, action, required=True)
         await nodes.run_kubeadm(ctx, host, action)
