@@ -10,7 +10,7 @@ import pytest
 from pawl.core.engine.effects import Effect, NoHook
 from pawl.core.model.errors import Unreachable
 from pawl.simulator.cluster import SimCluster
-from support.sim.errors import POLICY, leftovers
+from support.sim.errors import MINOR, POLICY, leftovers
 from support.sim.faults import CrashAfterEffect, OnStepStart
 from support.sim.gate_sweep import Intercepted
 from support.sim.harness import FULL_UPGRADE, Crash, build_plan, run_plan, versions, virtual
@@ -83,3 +83,15 @@ async def test_node_whose_kubelet_starts_late_is_drained_and_configured() -> Non
     with pytest.raises(Crash):
         await run_plan(cluster, build_plan(cluster), hook=kill, listener=fault)
     assert {"cordon", "kubeadm-upgrade"} <= {e.name for e in kill.effects}
+
+
+@virtual
+async def test_kubelet_rollback_starts_its_stopped_member_when_quorum_is_lost() -> None:
+    cluster = kubeadm()
+    world, plan = cluster.world, build_plan(cluster, MINOR)
+    assert (await run_plan(cluster, plan)).outcome == "done"
+    world.on("after", "stop", "cp-2/etcd", lambda w: w.reboot("cp-3", 600.0))
+    kill = CrashAfterEffect("start", "cp-2/etcd")
+    with pytest.raises(Crash):
+        await run_plan(cluster, rollback_plan_for(cluster, plan), run="back", hook=kill)
+    assert not world.hosts["cp-3"].up

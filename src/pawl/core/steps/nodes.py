@@ -93,7 +93,9 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
             await gate.require(ctx, *drained)
         await static_pods.leave_service(ctx, host, action.restarts, action.target)
         await static_pods.stop_pods(ctx, host, pods)
-        await kubelet.stop(action.restarts, () if action.restarts else drained)
+        # The stopped pods have passed their gates. Another refusal would only keep them down.
+        running = [name for name in action.restarts if name not in pods]
+        await kubelet.stop(running, () if action.restarts else drained)
     await kubelet.install()
     try:
         await kubelet.start()
