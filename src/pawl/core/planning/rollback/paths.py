@@ -63,6 +63,7 @@ def with_rollback_paths(steps: Sequence[Step], state: ClusterState) -> tuple[Ste
     would return.
     """
     path, annotated = NOTHING, []
+    extended: dict[RollbackPath, RollbackPath | None] = {}
     backups: list[str] = []
     for step in steps:
         state = step.action.after(state)
@@ -70,7 +71,9 @@ def with_rollback_paths(steps: Sequence[Step], state: ClusterState) -> tuple[Ste
             backups.append(step.id)
         if rollback := rollback_of(step.action, state):
             restores = _snapshots(rollback.path.description, backups) if rollback.closed else []
-            path = restores[0].path if restores else _wider(rollback.path, path)
+            extended[rollback.path] = rollback.extends
+            if extended.get(path) != rollback.path:
+                path = restores[0].path if restores else rollback.path
         elif isinstance(step.action, PublishTemplate):
             path = _PREVIOUS_IMAGE
         elif isinstance(step.action, InstallAddOn) and step.action.is_irreversible:
@@ -78,12 +81,6 @@ def with_rollback_paths(steps: Sequence[Step], state: ClusterState) -> tuple[Ste
             path = RollbackPath(name="none", description=how)
         annotated.append(replace(step, rollback=path))
     return tuple(annotated)
-
-
-def _wider(path: RollbackPath, earlier: RollbackPath) -> RollbackPath:
-    """Return the path of an earlier step if it extends `path` to another component, such as a
-    stacked etcd member. Otherwise, return `path`."""
-    return earlier if earlier.description.startswith(f"{path.description} ") else path
 
 
 def without_failed_rollbacks(plan: Plan, failed: Collection[str]) -> Plan:
@@ -151,7 +148,8 @@ def available_rollbacks(
                     )
                 blocker = blocker if blocker[0] else (step.id, rollback.path.description)
                 return (*paths, *_restored(plan, view, *blocker))
-            newest = _wider(newest or rollback.path, rollback.path)
+            if newest in (None, rollback.extends):
+                newest = rollback.path
             blocker = (step.id, rollback.stays) if rollback.stays else blocker
             stores_data = not isinstance(step.action, UpgradeController)
             if rollback.is_finalized and stores_data and not blocker[0]:

@@ -63,11 +63,13 @@ class StepRollback(NamedTuple):
         path: The rollback path.
         closed: Whether a rollback would lose data. If so, `path.description` gives the reason.
         stays: The reason why part of the step cannot be rolled back, or "" if all of it can.
+        extends: The path to which this one adds another component, such as a stacked etcd member.
     """
 
     path: RollbackPath
     closed: bool = False
     stays: str = ""
+    extends: RollbackPath | None = None
 
     @property
     def best_effort(self) -> bool:
@@ -117,7 +119,7 @@ def rollback_of(action: AnyAction, state: ClusterState) -> StepRollback | None:
     how = (
         f"{found.path.description} containerd is rolled back to {change.source} in the same drain."
     )
-    return found._replace(path=replace(found.path, description=how))
+    return found._replace(path=replace(found.path, description=how), extends=found.path)
 
 
 def _kubernetes_rollback(action: Action, state: ClusterState) -> StepRollback | None:
@@ -133,7 +135,7 @@ def _kubernetes_rollback(action: Action, state: ClusterState) -> StepRollback | 
             if not (server and member) or server.closed:
                 return server or member
             how = f"{server.path.description} {member.path.description}"
-            return _available(server.path.name, how)
+            return _available(server.path.name, how)._replace(extends=server.path)
         case ComponentAction() if not _has_effect(action, state):
             return None
         case EtcdMemberAction():
