@@ -253,6 +253,15 @@ async def test_default_rollback_of_a_completed_upgrade_keeps_etcd() -> None:
 
 
 @virtual
+async def test_rollback_after_the_last_api_server_includes_the_upgraded_members() -> None:
+    cluster = kubeadm()
+    plan = await crash_upgrade(cluster, FULL_UPGRADE, f"{BASE}/upgrade/cp-1", "start")
+    planned = plan.step(f"{BASE}/upgrade/cp-1").rollback
+    assert f"etcd members are rolled back to {OLD}" in planned.description
+    assert (await find_rollback_options(cluster.session(), RUN)).paths[0].path == planned
+
+
+@virtual
 async def test_estimate_overlaps_restarts_only_with_the_staging_of_workers() -> None:
     times = predict.schedule(build_plan(kubeadm(), FULL_UPGRADE).steps)
     restarted = max(times[f"{BASE}/upgrade/cp-{n}"][1] for n in (1, 2, 3))
