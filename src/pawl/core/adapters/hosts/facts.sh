@@ -165,7 +165,7 @@ fi
 	exit 0
 }
 # shellcheck disable=SC2086,SC2154
-shown=$(TZ=UTC systemctl show $unit_properties -p LoadState -p ActiveState -p NRestarts -p StateChangeTimestamp -p ActiveEnterTimestamp -- $units 2>/dev/null) || {
+shown=$(TZ=UTC systemctl show $unit_properties -p LoadState -p ActiveState -p Job -p NRestarts -p StateChangeTimestamp -p ActiveEnterTimestamp -- $units 2>/dev/null) || {
 	if command -v systemctl >/dev/null; then echo "systemd is not responding"; else echo "systemctl is not installed"; fi >&2
 	exit 0
 }
@@ -185,6 +185,7 @@ printf '%s\n' "$shown" |
 			[ "$load" = loaded ] || return 0
 			exe=
 			[ "${pid:-0}" -gt 0 ] && exe=$(readlink "/proc/$pid/exe")
+			[ "$active $job" != 'inactive queued' ] || active=activating # during a boot, it waits for other units
 			emit unit "$id" "$active" "${restarts:-0}" "$since" "$exe"
 			[ "$id" = containerd.service ] || return 0
 			case $exe in
@@ -196,15 +197,16 @@ printf '%s\n' "$shown" |
 			esac
 			[ "${exe##*/}" != containerd ] || emit binary containerd "$exe" "$(timeout 300 "$exe" --version 2>/dev/null </dev/null | head -n 1)"
 		}
-		id='' load='' active='' restarts='' since='' pid='' block=''
+		id='' load='' active='' job='' restarts='' since='' pid='' block=''
 		while IFS= read -r line; do
 			block="$block$line
 "
 			case $line in
-			'') unit_line; id='' load='' active='' restarts='' since='' pid='' block='' ;;
+			'') unit_line; id='' load='' active='' job='' restarts='' since='' pid='' block='' ;;
 			Id=*) id=${line#*=} ;;
 			LoadState=*) load=${line#*=} ;;
 			ActiveState=*) active=${line#*=} ;;
+			Job=[1-9]*) job=queued ;;
 			NRestarts=*) restarts=${line#*=} ;;
 			StateChangeTimestamp=*) since=${line#*=} ;;
 			ActiveEnterTimestamp=*) since=${since:-${line#*=}} ;; # RHEL 7 has no StateChangeTimestamp

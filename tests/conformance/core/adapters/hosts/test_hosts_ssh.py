@@ -185,6 +185,15 @@ async def stopped_by_pawl(connections: Connections, layout: LayoutConfig) -> boo
     return host.component("etcd").stopped_by_pawl
 
 
+@pytest.mark.parametrize(("job", "state"), [("", "down"), ("0", "down"), ("107", "starting")])
+async def test_unit_that_is_queued_during_a_boot_is_starting(
+    connections: Connections, layout: LayoutConfig, systemd: Systemd, job: str, state: str
+) -> None:
+    systemd.set_state("starting", etcd=f"inactive\nJob={job}")
+    host = await HostReader(connections, layout, "/nonexistent", 5.0).read(H1)
+    assert host.component("etcd").state == state
+
+
 async def test_component_left_stopped_by_a_runner_restarts_with_its_previous_release(
     flags_file: Path,
     hosts: SshHosts,
