@@ -46,6 +46,7 @@ from pawl.core.model import probe_records
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.report.measured import ProbeResults, measure
+from pawl.core.scheduling.predict import busy_seconds
 from pawl.core.verify.prober import process
 
 PAWL = (sys.executable, "-m", "pawl")
@@ -366,11 +367,9 @@ def overhead(runs: list[dict[str, Any]]) -> list[str]:
 
 def _active_seconds(r: dict[str, Any]) -> float:
     """Return the run's duration in seconds, excluding all soaks and approval waits."""
-    idle = sum(
-        s["end"] - s["start"]
-        for s in r["steps"]
-        if s["start"] is not None and s["kind"] in ("soak", "point-of-no-return")
-    )
+    spans = [((s["start"], s["end"]), s["kind"]) for s in r["steps"] if s["start"] is not None]
+    work = (span for span, kind in spans if kind not in ("soak", "point-of-no-return"))
+    idle = busy_seconds(span for span, _ in spans) - busy_seconds(work)  # staging overlaps soaks
     return float(r["metrics"]["seconds"] - idle - r["settled"])
 
 

@@ -260,8 +260,8 @@ class StageRunner:
         return result
 
     def _roll_back(self, stage: Stage, result: StageResult) -> StageResult:
-        """Roll back from the finalized target. A plan with emulation offers a rollback only before
-        that, so if this stricter test fails, the plan's own rollback determines the status."""
+        """Roll back from the finalized target. If that fails but the rollback from emulation
+        works, return warnings, because `pawl rollback` rehearses again after finalization."""
         strict = self._run_and_compare(stage, result)
         if _has_worked(strict):
             return strict
