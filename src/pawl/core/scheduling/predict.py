@@ -126,12 +126,11 @@ def schedule(
         total = step.seconds if durations is None else durations[step.id]
         remaining = max(0.0, total - (spent or {}).get(step.id, 0.0))
         if isinstance(step.action, StageBinaries):
-            is_delayed = step.action.host in changed_until
-            if is_delayed and step.id not in (spent or {}):
-                begin = max(begin, *changed_until.values())
-            free = uploads[is_delayed]
+            must_wait = step.action.host in changed_until and step.id not in (spent or {})
+            idle = max(changed_until.values()) if must_wait else 0.0
+            free = uploads[idle > begin]
             slot = min(range(MAX_CONCURRENT_UPLOADS), key=free.__getitem__)
-            begin = max(begin, free[slot])
+            begin = max(begin, idle, free[slot])
             free[slot] = begin + remaining
         elif step.action.on_control_plane:
             changed_until |= dict.fromkeys(step.action.affected_hosts, begin + remaining)
