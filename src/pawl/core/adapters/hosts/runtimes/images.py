@@ -18,7 +18,7 @@ from importlib import resources
 from pawl.core.adapters.hosts import hashing, scripts
 from pawl.core.adapters.hosts.runtimes.pods import CRICTL_PRELUDE
 from pawl.core.adapters.hosts.ssh import SshHosts
-from pawl.core.model.errors import StepFailed
+from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.images import (
     FROZEN_REGISTRY,
     REGISTRY,
@@ -36,6 +36,20 @@ EXTRACT = (
 )
 PULL = IDENTITY + resources.files("pawl.core.adapters.hosts").joinpath("pull.sh").read_text()
 COMPARE = IDENTITY + scripts.load("compare_image")
+RESPONDS = CRICTL_PRELUDE + '[ -z "$cri_client" ] || crictl images -o json >/dev/null'
+
+
+async def _run(hosts: SshHosts, host: str, argv: list[str], seconds: float) -> str:
+    """Run a script. If it fails and the container runtime does not respond, raise `Unreachable`
+    instead of `StepFailed`, so that the step is retried."""
+    try:
+        return await hosts.run(host, argv, seconds=seconds)
+    except StepFailed:
+        try:
+            await hosts.query(host, ["/bin/sh", "-c", RESPONDS, "sh"])
+        except StepFailed as error:
+            raise Unreachable(f"the container runtime does not respond: {error}") from error
+        raise
 
 
 async def extract(
@@ -61,7 +75,7 @@ async def extract(
     """
     arguments = [image, component, directory, "pull" if pull else "", *binaries]
     argv = ["/bin/sh", "-c", EXTRACT, "sh", *arguments]
-    return (await hosts.run(host, argv, seconds=seconds)).split()
+    return (await _run(hosts, host, argv, seconds)).split()
 
 
 async def preferred_name(hosts: SshHosts, host: str, image: str) -> str:
@@ -98,7 +112,7 @@ async def require_staged(
     """
     argv = ["/bin/sh", "-c", COMPARE, "sh", image, directory, "pull"]
     try:
-        output = await hosts.run(host, argv, seconds=seconds)
+        output = await _run(hosts, host, argv, seconds)
     except StepFailed as error:
         raise StepFailed(
             f"{image} was removed from {host} after it was staged and cannot be pulled: {error}. "
@@ -115,7 +129,7 @@ async def require_staged(
 async def pull(hosts: SshHosts, host: str, image: str, seconds: float) -> None:
     """Pull an image unless the host has it. Raises `StepFailed` if it cannot be pulled."""
     try:
-        await hosts.run(host, ["/bin/sh", "-c", PULL, "sh", image], seconds=seconds)
+        await _run(hosts, host, ["/bin/sh", "-c", PULL, "sh", image], seconds)
     except StepFailed as error:
         raise StepFailed(
             f"cannot pull {image} on {host}: {error}. Push the image to that registry or load it "
