@@ -93,8 +93,8 @@ class Temporary(StepFailed):
 
 
 class CheckExpired(Temporary):
-    """A host rejected a command because too much time had passed since pawl checked that the
-    command was safe. The caller should repeat the check and retry."""
+    """A command had no effect, and too much time has passed since pawl checked that it was safe.
+    The caller should repeat the check and retry."""
 
 
 class UnexpectedState(StepFailed):

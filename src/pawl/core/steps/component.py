@@ -351,7 +351,10 @@ async def _wait_until_stopped(ctx: Context, host: str, component: str) -> None:
     try:
         await ctx.until(has_stopped, host, seconds=ctx.timeouts.stop, parts=HOSTS_ONLY)
     except WaitTimeout as timeout:
-        raise Temporary(str(timeout), delay=5.0) from timeout
+        it = ctx.state.installed(host, component)
+        if not (it.pod and it.stopped_by_pawl):
+            raise Temporary(str(timeout), delay=5.0) from timeout
+        await stop_unchanged(ctx, host, it)  # The kubelet has ignored the earlier attempt.
 
 
 async def stop(

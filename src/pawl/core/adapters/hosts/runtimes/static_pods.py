@@ -27,7 +27,7 @@ from pawl.core.adapters.hosts.runtimes.manifest import Manifest
 from pawl.core.adapters.hosts.runtimes.pods import CRICTL_PRELUDE
 from pawl.core.adapters.hosts.runtimes.units import Units
 from pawl.core.adapters.hosts.ssh import SshHosts
-from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.errors import CheckExpired, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import FileChecksums
 from pawl.core.model.facts.flags import value_of
 from pawl.core.model.facts.images import image_of
@@ -49,6 +49,9 @@ START_SECONDS = 90.0
 
 This took 1 to 3 s in a test cluster, and 37 s while the kubelet's API server was unresponsive.
 """
+EXIT_SECONDS = 50.0
+"""Seconds in which a pod without a shutdown delay exits: the kubelet's file check interval (20 s)
+plus the default grace period (30 s)."""
 _CRICTL = CRICTL_PRELUDE + scripts.load("pod")
 """Shell code that is prepended to every script that inspects a static pod. Its arguments are a
 component name and a pod name.
@@ -66,6 +69,7 @@ It polls /proc, because each `crictl` call takes CPU time from the component tha
 HASH_RUNNING_BINARY = hashing.DIGEST + _CRICTL + scripts.load("hash_process", "hash_pod_binary")
 """A script that hashes a pod's running binary through /proc, regardless of the image tag."""
 IN_CONTAINER = hashing.DIGEST + _CRICTL + scripts.load("hash_pod_files")
+TERMINATE = _CRICTL + scripts.load("terminate_pod")
 REJECT_UNTIL_AUTHORIZING = scripts.load("reject_until_authorizing")
 
 
@@ -89,6 +93,8 @@ class StaticPods:
         self._timeouts = timeouts
         self._units = Units(hosts, layout, timeouts, containerd_packages=containerd_packages)
         self._running = hashing.RunningChecksums()
+        self._overdue: set[tuple[str, str]] = set()
+        """The host and component of each pod that kept running after its last stop."""
         self._exited_at: dict[tuple[str, str], float] = {}
         """The monotonic time at which each pod's container was seen to exit, by host and
         component."""
@@ -236,13 +242,21 @@ class StaticPods:
             self._layout.manifest_of(component),
             restart_release.version if restart_release else "",
         )
-        await self._hosts.guarded(
-            host, epoch, "stop-pod", component, path, previous_version, since=checked_at_uptime
-        )
+        guarded = partial(self._hosts.guarded, host, epoch, since=checked_at_uptime)
+        if is_overdue := (host, component) in self._overdue:
+            pod, kubelet = await self._pod_name(host, component), self._layout.unit_of("kubelet")
+            await guarded("script", TERMINATE, component, pod, path, kubelet)
+            self._overdue.remove((host, component))
+        else:
+            await guarded("stop-pod", component, path, previous_version)
+            timeout = timeout if component == "kube-apiserver" else min(timeout, EXIT_SECONDS)
         if await self._wait_for_container(host, component, runs=False, seconds=timeout):
             self._exited_at[host, component] = time.monotonic()
             return
-        raise Temporary(
+        if not is_overdue:  # Otherwise, the watchdog may have restored the manifest.
+            self._overdue.add((host, component))
+        # The caller repeats its safety checks before the next call terminates the pod.
+        raise CheckExpired(
             f"the {component} pod on {host} is still running {timeout:g} s after its manifest was "
             "removed; check `journalctl -u kubelet` on the host",
             delay=5.0,
@@ -267,6 +281,7 @@ class StaticPods:
             await self._require_verified_image(host, manifest)
             if self._proxied_port and component == "kube-apiserver":
                 await self._reject_until_authorizing(host, manifest, epoch)
+        self._overdue.discard((host, component))
         ended = self._exited_at.pop((host, component), 0.0)
         await asyncio.sleep(max(0.0, ended + POD_CLEANUP_SECONDS - time.monotonic()))
         await self._hosts.guarded(host, epoch, "start-pod", component, path, which)
@@ -319,6 +334,9 @@ class StaticPods:
         """Return the directory on a host that contains the binaries of a component version."""
         return posixpath.join(self._layout.root, component, version)
 
+    async def _pod_name(self, host: str, component: str) -> str:
+        return f"{component}-{(await self._hosts.connections.inventory.find(host)).node_name}"
+
     async def _run_pod_script(
         self, host: str, component: str, script: str, *more: str, seconds: float = 0.0
     ) -> str:
@@ -329,8 +347,8 @@ class StaticPods:
             Unreachable: The script failed, for example because the container runtime did not
                 respond. The pod may be healthy, so the step is retried instead of rolled back.
         """
-        node = (await self._hosts.connections.inventory.find(host)).node_name
-        argv = ["/bin/sh", "-c", script, "sh", component, f"{component}-{node}", *more]
+        pod = await self._pod_name(host, component)
+        argv = ["/bin/sh", "-c", script, "sh", component, pod, *more]
         timeout = seconds or self._hosts.call_seconds
         result = await self._hosts.connections.query(host, argv, timeout=timeout)
         if result.code != 0:
