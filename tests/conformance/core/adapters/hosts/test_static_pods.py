@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import signal
 import stat
 from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing
@@ -15,7 +16,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.core.adapters.hosts import Connections, HostReader, Inventory, SshHosts, StaticPods
-from pawl.core.model.errors import StepFailed, Unreachable
+from pawl.core.model.errors import CheckExpired, StepFailed, Unreachable
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
@@ -260,6 +261,35 @@ async def test_copy_of_a_manifest_is_reported(
     first = await reader.read(H1)
     assert first.manifests == {"etcd": (str(manifest), f"{manifest}.bak")}
     assert (await reader.read(H1, first)).manifests == first.manifests
+
+
+async def test_second_stop_terminates_a_pod_that_the_kubelet_ignores(
+    connections: Connections, layout: LayoutConfig, server: SshConfig
+) -> None:
+    """Regression test: a kubelet that booted without its API server never stopped etcd."""
+    pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
+    async with await anyio.open_process(["sleep", "120"]) as etcd:
+        crictl = Path(server.key).parent / "sshd-bin/crictl"
+        crictl.write_text(f"#!/bin/sh\n[ ! -e /proc/{etcd.pid} ] || echo {etcd.pid}\n")
+        with pytest.raises(CheckExpired, match="is still running"):
+            await pods.stop("h1", "etcd", 0.1, 1)
+        with pytest.raises(CheckExpired):
+            await pods.stop("h1", "etcd", 0.1, 1, checked_at_uptime=0.0)
+        assert Path(f"/proc/{etcd.pid}").exists(), "an expired safety check permitted the signal"
+        await pods.stop("h1", "etcd", 30.0, 1)
+        assert await etcd.wait() == -signal.SIGTERM
+
+
+async def test_unresponsive_container_runtime_does_not_count_as_a_missing_image(
+    connections: Connections, layout: LayoutConfig, server: SshConfig
+) -> None:
+    pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
+    await pods.stage("h1", "etcd", "3.7.0", FILES, 1)
+    (Path(server.key).parent / "sshd-bin/crictl").write_text("#!/bin/sh\nexit 1\n")
+    with pytest.raises(Unreachable, match="container runtime does not respond"):
+        await pods.switch("h1", RELEASE, 1)
+    with pytest.raises(Unreachable, match="container runtime does not respond"):
+        await pods.stage("h1", "etcd", "3.7.0", FILES, 1)
 
 
 async def test_unresponsive_container_runtime_is_reported(
