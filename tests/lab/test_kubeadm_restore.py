@@ -23,6 +23,13 @@ PHASES = (
 )
 """The progress messages at which pawl is killed. Each attempt starts from the state that the
 previous one left, so the control plane has to start only once."""
+RESTART_KUBELET_WITHOUT_API = """
+cd /etc/kubernetes && mkdir -p pawl-restore
+[ ! -e manifests/kube-apiserver.yaml ] || mv manifests/kube-apiserver.yaml pawl-restore
+while pgrep -x kube-apiserver; do sleep 1; done
+systemctl restart kubelet
+"""
+"""Such a kubelet does not stop etcd when its manifest is removed."""
 
 
 def kill_restore(pawl: Pawl, snapshot: str, phase: str) -> None:
@@ -55,6 +62,8 @@ def test_restore_completes_after_a_kill_in_each_phase(lab_maker: LabMaker, tmp_p
     seen = write("after-snapshot")
     for phase in PHASES:
         kill_restore(pawl, snapshot, phase)
+        if phase == "Stopping kube-apiserver":
+            ssh(lab, "cp-1", RESTART_KUBELET_WITHOUT_API)
     assert read() == "before-snapshot"
     assert write("after-restore") > seen
 

@@ -84,6 +84,21 @@ def test_static_pod_has_stopped_only_once_its_containers_are_gone(
     assert (manifests / "etcd.yaml").exists() is not answers
 
 
+def test_restore_stops_a_pod_that_the_kubelet_ignores(tmp_path: Path) -> None:
+    for name, script in {
+        "crictl": 'if [ "$1" = stop ]; then echo "$@" >>calls; else [ -e calls ] || echo id; fi',
+        "systemctl": 'echo "$@" >>calls',
+        "sleep": "",
+    }.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    (tmp_path / "etcd.yaml").touch()
+    layout = LayoutConfig(kind="kubeadm", manifests=str(tmp_path), epoch_file=f"{tmp_path}/epoch")
+    argv = ["aside" if w == pods.ASIDE else w for w in pods.command("stop", "etcd", "", layout)]
+    subprocess.run(argv, env={"PATH": f"{tmp_path}:{os.environ['PATH']}"}, cwd=tmp_path, check=True)
+    assert (tmp_path / "calls").read_text() == "stop id\ntry-restart kubelet\n"
+
+
 def test_restore_starts_a_pod_that_an_interrupted_upgrade_left_stopped(tmp_path: Path) -> None:
     parked, crictl = tmp_path / "epoch.stopped/etcd/pod.yaml", tmp_path / "crictl"
     parked.parent.mkdir(parents=True)
