@@ -95,3 +95,21 @@ async def test_kubelet_rollback_starts_its_stopped_member_when_quorum_is_lost() 
     with pytest.raises(Crash):
         await run_plan(cluster, rollback_plan_for(cluster, plan), run="back", hook=kill)
     assert not world.hosts["cp-3"].up
+
+
+@virtual
+async def test_resumed_step_stops_a_pod_whose_removal_the_kubelet_has_ignored() -> None:
+    cluster, kill = kubeadm(), CrashAfterEffect("stop", "cp-2/etcd")
+    world, plan = cluster.world, build_plan(cluster)
+    with pytest.raises(Crash):
+        await run_plan(cluster, plan, hook=kill)
+    pod = world.hosts["cp-2"].units["etcd"]
+    pod.state = "stopping"
+
+    def terminate(_: object) -> None:
+        pod.state = "down"
+
+    world.on("before", "stop", "cp-2/etcd", terminate)
+    with pytest.raises(Crash):
+        await run_plan(cluster, plan, hook=CrashAfterEffect("start", "cp-2/etcd"))
+    assert pod.version == FULL_UPGRADE.etcd
