@@ -7,7 +7,7 @@ import ssl
 import threading
 import time
 from base64 import b64encode
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from http.client import HTTPException, HTTPSConnection
@@ -28,6 +28,18 @@ def _tls(pki: Path, ca: str, client: str) -> ssl.SSLContext:
 
 def _encode(text: str) -> str:
     return b64encode(text.encode()).decode()
+
+
+def poll_balancer(request: Callable[[], bool], servers: int, ticks: Iterable[object]) -> None:
+    """Send one request at each tick, or one for each server at once after a failure.
+
+    Other clients also advance the round robin, so single requests can all reach one failed server.
+    """
+    failures = 0
+    with ThreadPoolExecutor(servers) as threads:
+        for _ in ticks:
+            sent = [threads.submit(request) for _ in range(servers if failures else 1)]
+            failures = sum(not each.result() for each in sent)
 
 
 class Clients:
@@ -51,21 +63,20 @@ class Clients:
         """Send requests for the duration of a `with` block."""
         stop = threading.Event()
 
-        def repeat(component: str, host: str, request: Callable[[HTTPSConnection], None]) -> None:
+        def repeat(component: str, host: str) -> None:
             with closing(self._connect(component, host, TIMEOUT_SECONDS)) as connection:
                 while not stop.wait(INTERVAL_SECONDS):
-                    start, ok = time.time(), True
-                    try:
-                        request(connection)
-                    except (OSError, HTTPException):
-                        ok = False
-                    self.samples.append(Sample(component, host, start, time.time(), ok))
-                    if not ok or host == BALANCER:  # The balancer picks a server per connection.
+                    if not self._sample(component, host, connection):
                         connection.close()
 
+        def read_through_balancer() -> bool:  # The balancer picks a server per connection.
+            with closing(self._connect(API, BALANCER, TIMEOUT_SECONDS)) as connection:
+                return self._sample(API, BALANCER, connection)
+
+        ticks, servers = iter(lambda: stop.wait(INTERVAL_SECONDS), True), len(self._members)
         with ThreadPoolExecutor(2 * len(self._addresses)) as threads:
-            loops = [threads.submit(repeat, ETCD, host, self._write) for host in self._members]
-            loops += [threads.submit(repeat, API, host, _read) for host in self._addresses]
+            loops = [threads.submit(repeat, c, host) for c in (ETCD, API) for host in self._members]
+            loops.append(threads.submit(poll_balancer, read_through_balancer, servers, ticks))
             try:
                 yield
             finally:
@@ -82,6 +93,17 @@ class Clients:
                 reply = _request(connection, "/v3/kv/range", query)
             keys[host] = {kv["key"] for kv in reply.get("kvs", ())}
         return keys
+
+    def _sample(self, component: str, host: str, connection: HTTPSConnection) -> bool:
+        """Send and record one request, and return whether it succeeded."""
+        request = self._write if component == ETCD else _read
+        start, ok = time.time(), True
+        try:
+            request(connection)
+        except (OSError, HTTPException):
+            ok = False
+        self.samples.append(Sample(component, host, start, time.time(), ok))
+        return ok
 
     def _write(self, connection: HTTPSConnection) -> None:
         key = _encode(f"/campaign/{connection.host}/{time.time_ns()}")
