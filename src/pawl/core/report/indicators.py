@@ -145,7 +145,7 @@ def _etcd(etcd: EtcdStats, rounds: int) -> Iterator[Indicator]:
     name = "etcd writes failed by their deadline"
     ok = etcd.failed == 0 if wrote else None
     yield _inconclusive_if_idle(
-        _indicator(name, str(etcd.failed), "0", ok, f"{etcd.failed} {name}"), etcd.idle_seconds
+        _indicator(name, str(etcd.failed), "0", ok, f"{name}: {etcd.failed}"), etcd.idle_seconds
     )
     yield _write_stalls(etcd)
     changes = etcd.leader_changes
