@@ -234,8 +234,8 @@ def _recommend_releases(addon: Addon, installed: Version, minors: list[Minor]) -
                 )
             elif before or after:
                 advice = f"; {names[installed]} is compatible with {row.range}"
-            if after or any((r := addon.row(v)) and not r.supports(start) for v in before):
-                advice += ", but no upgrade path stays within the vendor's ranges"
+                if after or any((r := addon.row(v)) and not r.supports(start) for v in before):
+                    advice += ", but no upgrade path stays within the vendor's ranges"
             hop = msgspec.structs.replace(
                 hop,
                 why=hop.why + advice,

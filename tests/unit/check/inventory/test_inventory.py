@@ -434,3 +434,15 @@ def test_summary_does_not_show_the_target_as_an_unknown_server_version() -> None
         InventoryFacts(), to="1.37", release_data=default_release_data()
     )
     assert "hops unknown -> 1.37;" in render.summary(found)
+
+
+def test_add_on_without_a_compatible_release_gets_one_explanation() -> None:
+    rows = tuple(
+        add_on_matrix.Row(line=line, oldest="1.30", newest=newest, source="s", as_of="2026-01-01")
+        for line, newest in (("1.19", "1.35"), ("1.20", "1.35"), ("1.21", "1.36"))
+    )
+    (addon,) = (a for a in add_on_matrix.shipped() if a.name == "cert-manager")
+    addon = msgspec.structs.replace(addon, rows=rows)
+    (hop,) = compat.evaluate_hops(addon, "1.19.2", ["1.36", "1.37"])
+    assert hop.before == ("1.20", "1.21")
+    assert hop.why.endswith("contact the vendor or replace the add-on")
