@@ -9,12 +9,14 @@ import pytest
 
 from pawl.core.engine.effects import Effect
 from pawl.core.model.plan import Target
+from pawl.core.model.version import Minor
 from pawl.simulator.cluster import SimCluster
 from support.sampling import full, strided
 from support.sim.errors import (
     MINOR,
     SCENARIOS,
     SMALL,
+    Checkpoint,
     PermanentError,
     leftovers,
     power_loss_sweep,
@@ -112,3 +114,15 @@ async def test_rollback_uncordons_a_node_that_was_drained_but_not_changed() -> N
         "uncordon",
         "after_uncordon",
     ]
+
+
+@virtual
+async def test_etcd_cluster_version_advances_after_a_checkpoint_cancels_its_update() -> None:
+    cluster = SimCluster(**SMALL, etcd_version="3.6.14")
+    cluster.world.etcd.cluster = Minor(3, 5)
+    cluster.world.settle()
+    world = Checkpoint(cluster).restore().world
+    world.settle()
+    await world.clock.sleep(60.0)
+    world.advance()
+    assert world.etcd.cluster == Minor(3, 6)

@@ -312,7 +312,7 @@ async def seconds_to_interrupt(
 @pytest.mark.parametrize(
     ("step", "fault"),
     [
-        ("etcd/3.6.14/upgrade/etcd-1", lambda w: setattr(w.etcd, "_advancing", True)),
+        ("etcd/3.6.14/upgrade/etcd-1", lambda w: setattr(w.etcd, "is_advancing", True)),
         ("etcd/3.6.14/upgrade/etcd-2", lambda w: w.etcd.lagging.update({"etcd-2": 10**7})),
         ("nodes/1.37.0/upgrade/worker-2", lambda w: w.power_off("worker-2")),
     ],

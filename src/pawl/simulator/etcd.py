@@ -54,7 +54,8 @@ class SimEtcd:
     snapshots: dict[str, tuple[str, Minor]] = field(default_factory=dict)
     """The SHA-256 checksum and cluster version of each etcd snapshot, by its path on the
     workstation."""
-    _advancing: bool = False
+    is_advancing: bool = False
+    """Whether an update of the cluster version is scheduled."""
 
     def alive(self, host: str) -> bool:
         return host in self.members and self.world.runs(host, "etcd")
@@ -105,12 +106,12 @@ class SimEtcd:
             Minor.parse(self.version(h)) == self.downgrade for h in up
         ):
             self.downgrade = None
-        if lowest != self.cluster and self.downgrade is None and not self._advancing:
-            self._advancing = True
+        if lowest != self.cluster and self.downgrade is None and not self.is_advancing:
+            self.is_advancing = True
             self.world.later(VERSION_MONITOR_SECONDS, self._advance)
 
     def _advance(self) -> None:
-        self._advancing = False
+        self.is_advancing = False
         up = self.up()
         if len(up) < len(self.members) or self.downgrade is not None:
             return

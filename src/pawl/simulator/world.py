@@ -192,6 +192,7 @@ class World:
     def clear_schedule(self) -> None:
         """Cancel all events that are scheduled in the simulation."""
         self._heap.clear()
+        self.etcd.is_advancing = False  # The next `settle` schedules the update again.
 
     def complete_transitions(self) -> None:
         """Complete the pending starts and stops of components.
