@@ -101,7 +101,8 @@ def up(
         ),
     ] = "pawl",
     topology: Annotated[
-        Topology, Parameter(help="Run etcd on dedicated machines or on the control plane nodes.")
+        Topology,
+        Parameter(help="Run etcd on its own or on control plane machines (default layout only)."),
     ] = "external",
     control_planes: Annotated[int, Parameter(help="The number of control plane nodes.")] = 3,
     etcd_members: Annotated[int, Parameter(help="The number of external etcd members.")] = 3,
@@ -278,7 +279,7 @@ def down(*, name: Name = DEFAULT) -> None:
         remaining.append(f"other labs and their kernel settings: {_lab_names()}")
     if (installed := cache_home() / "installed-packages").exists():  # written by tools/setup
         names = " ".join(sorted(set(installed.read_text().split())))
-        remaining.append(f"Debian packages, which `apt-get purge` removes: {names}")
+        remaining.append(f"the Debian packages from all runs of tools/setup: {names}")
     remaining.append(f"the cache, which you can delete if no lab exists: {cache_home()}")
     heading = f"Lab {name} was deleted. These changes to the host remain:"
     print(heading, *remaining, sep="\n  - ", file=sys.stderr)

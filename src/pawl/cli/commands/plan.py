@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 Output = Literal["text", "table", "json", "yaml", "markdown"]
 Releases = Annotated[
     list[str] | None,
-    Parameter(help="Pin a minor version to a release, as in 1.37=1.37.3.", negative=()),
+    Parameter(help="Pin a Kubernetes or etcd minor version, as in 1.37=1.37.3.", negative=()),
 ]
 Containerd = Annotated[
     str, Parameter(help="Install this containerd release (2.1.9) while each node is drained.")

@@ -76,7 +76,8 @@ def key_facts(plan: Plan) -> list[tuple[str, str]]:
     if plan.notes:
         relevant = sum(note.verdict != "does not apply" for note in plan.notes)
         checked = f"{counted(len(plan.notes), 'urgent note')} checked"
-        facts.append(("Release notes", f"{checked}; {relevant or 'none'} relevant to this cluster"))
+        result = f"{relevant} to review" if relevant else "none relevant to this cluster"
+        facts.append(("Release notes", f"{checked}; {result}"))
     return facts
 
 
