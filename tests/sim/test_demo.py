@@ -97,6 +97,7 @@ def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Pa
     assert f"API servers   3 on {OLD}\n" in pawl(tmp_path, "rollback")
     workers = ("rollback", "--to-step", f"control-plane/{NEW}/finalized/soak")
     preview = pawl(tmp_path, *workers)
+    assert "shop/StatefulSet/redis (about" in preview
     assert f"API servers   3 on {NEW}\n" in preview
     assert f"kubelets      3 on {NEW}, 3 on {OLD}\n" in preview
     pawl(tmp_path, *workers, "--yes")

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from pawl.app.plan import Goal, plan_with_state
 from pawl.app.rollback import find_rollback
 from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.check.changelog.facts import ApiFacts
@@ -20,6 +21,7 @@ from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.config import KubesprayConfig
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import EMULATION_FLOOR, KUBEADM_COREDNS
+from pawl.core.planning import overview
 from pawl.core.planning.rollback.paths import previous_version_path
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
@@ -229,6 +231,28 @@ async def test_rollback_lists_current_drain_blockers_and_drops_old_waivers() -> 
     rollback = await rollback_plan(cluster)
     assert not rollback.accepts(waived.code, waived.subject)
     assert any("db" in f.subject and not f.is_blocking for f in rollback.findings)
+
+
+@virtual
+async def test_every_rollback_that_drains_nodes_announces_its_downtime() -> None:
+    cluster = small_cluster()
+    redis = Deployment(namespace="shop", name="redis", replicas=1, kind="StatefulSet", service=True)
+    cluster.world.pods.deployments.append(redis)
+    cluster.world.settle()
+    session = cluster.session()
+    await session.clock.sleep(60)
+    upgrade, _ = await plan_with_state(session, Goal(kubernetes="1.37.0"))
+    await complete(cluster, upgrade, RUN)
+    options = await find_rollback_options(session, RUN)
+    assert {"old-binary", "previous-minor", "snapshot"} <= {o.path.name for o in options.paths}
+    for option in options.paths:
+        plan = (await prepare_rollback(options, session, option.to_step)).plan
+        assert plan is not None
+        text = overview.text(plan)
+        assert re.search(r"App downtime +shop/StatefulSet/redis \(about", text)
+        (warning,) = (f for f in plan.findings if f.code == "PAWL-W113")
+        assert warning.message.count("Predicted downtime") == 1
+        assert warning.message in text
 
 
 @virtual

@@ -16,13 +16,14 @@ from pawl.app.rollback import (
     run_rollback,
 )
 from pawl.cli.commands.etcd import print_restore
+from pawl.cli.commands.plan import print_text
 from pawl.cli.identity import current_operator
 from pawl.cli.options import OUTPUT, ConfigFile, ProgressFormat
 from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, encode
-from pawl.core.planning import render
+from pawl.core.planning import overview, render
 from pawl.core.planning.rollback import manual_restore
 from pawl.output.artifact_progress import ProgressLines
 
@@ -117,9 +118,8 @@ async def rollback(
 
 def _print_preview(plan: Plan, state: ClusterState) -> None:
     """Print a rollback plan and the resulting versions, which show what is not rolled back."""
-    lines = [*render.summary(plan), *render.findings(plan.findings), "", render.table(plan)]
-    lines += render.skipped_checks(plan)
-    lines += ["", "Versions after this rollback:", *render.versions_after(plan, state), ""]
+    print_text(overview.text(plan))
+    lines = ["", "Versions after this rollback:", *render.versions_after(plan, state), ""]
     print(*lines, sep="\n", flush=True)  # must precede the alternatives on standard error
 
 

@@ -33,7 +33,11 @@ def text(plan: Plan) -> str:
     """Return a summary of a plan: its versions, duration, downtime, phases, points of no return and
     findings."""
     lines = [render.title(plan), "", *render.aligned(key_facts(plan), indent="  "), ""]
-    lines += render.aligned([("PHASE", "STEPS", "TIME", "ROLLBACK"), *_phases(plan)], indent="  ")
+    if plan.is_rollback:  # `pawl rollback` has no option that lists the steps.
+        lines += (f"  {row}" for row in render.table(plan).splitlines())
+        lines += render.added_settings(plan)
+    else:
+        lines += render.aligned([("PHASE", "STEPS", "TIME", "ROLLBACK"), *_phases(plan)], "  ")
     points = [
         f"  {s.approval or s.action.approval}: {s.action.consequence}"
         for s in plan.steps

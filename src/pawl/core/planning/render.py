@@ -128,14 +128,7 @@ def summary(plan: Plan) -> list[str]:
     lines = [title(plan), f"{duration(plan)}."]
     if plan.restarts:
         lines.append(f"Maximum static pod restarts per control plane node: {restart_counts(plan)}.")
-    hosts_by_settings: dict[str, list[str]] = {}
-    for host, settings in sorted(plan.graceful_stops.items()):
-        hosts_by_settings.setdefault(str(settings), []).append(host)
-    for settings_text, hosts in hosts_by_settings.items():
-        lines.append(
-            f"Adds these missing settings to the kube-apiserver manifest on {', '.join(hosts)}: "
-            f"{settings_text}."
-        )
+    lines += added_settings(plan)
     if plan.api_outages:
         lines.append(f"API downtime: {api_downtime(plan)}.")
     lines += (f"API downtime {line}." for line in client_downtime(plan))
@@ -143,6 +136,17 @@ def summary(plan: Plan) -> list[str]:
     if plan.probe_load:
         lines.append(f"Test traffic: {single_line('; '.join(plan.probe_load))}.")
     return lines + points_of_no_return(plan)
+
+
+def added_settings(plan: Plan) -> list[str]:
+    """Describe the graceful shutdown settings that a plan adds to API servers."""
+    hosts: dict[str, list[str]] = {}
+    for host, settings in sorted(plan.graceful_stops.items()):
+        hosts.setdefault(str(settings), []).append(host)
+    return [
+        f"Adds these missing settings to the kube-apiserver manifest on {', '.join(names)}: {text}."
+        for text, names in hosts.items()
+    ]
 
 
 def concurrency(plan: Plan) -> list[str]:

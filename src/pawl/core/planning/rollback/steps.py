@@ -45,7 +45,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, GroupRole
 from pawl.core.model.facts.kubespray import Kubespray
 from pawl.core.model.findings import Finding, Severity
-from pawl.core.model.plan import Origin, Plan, Step, Target
+from pawl.core.model.plan import Origin, Plan, SkippedCheck, Step, Target
 from pawl.core.model.run_state import ENDED, RunState
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Version, minor_of
@@ -65,7 +65,11 @@ from pawl.core.planning.maintenance_steps import roll_back_containerd
 from pawl.core.planning.planner import source_of
 from pawl.core.planning.restarts import with_api_downtime
 from pawl.core.planning.rollback import scope
-from pawl.core.planning.rollback.caveats import best_effort_warning, downgrade_warning
+from pawl.core.planning.rollback.caveats import (
+    best_effort_warning,
+    downgrade_warning,
+    drain_warnings,
+)
 from pawl.core.planning.rollback.paths import NOTHING, steps_to_undo
 from pawl.core.planning.rollback.undo import StepRollback, newest_served, runs_source
 from pawl.core.preflight import interrupted
@@ -272,11 +276,7 @@ def _plan(
     is_past = view.outcome == "done" and (release is not None or view.started_at is None)
     codes = ETCD_LOCATION if is_past else ("PAWL-W", ETCD_LOCATION)
     waived = (f for f in plan.findings if f.waived and f.code.startswith(codes))
-    warnings += tuple(
-        replace(o.without_details(), severity=Severity.WARNING)
-        for o in (moves.obstacles if moves else ())
-        if o.severity is Severity.BLOCKER
-    )
+    warnings += drain_warnings(plan, draft.steps, moves)
     replaced = {s.action.group for s in plan.steps if isinstance(s.action, GroupAction)}
     unfinished = unfinished_replacements(state, replaced)
     warnings += tuple(downgrade_flag_warnings(state, draft.target.etcd))
@@ -307,6 +307,10 @@ def _plan(
             rolling_restarts=moves.rolling_restarts,
             downtime=downtime,
             temporary_changes=moves.temporary_changes,
+            skipped_checks=tuple(
+                SkippedCheck(name="drains", why=f"{u.source} could not be read: {u.why}")
+                for u in moves.unread
+            ),
         )
     if uses_kubespray(state, config):
         rollback = with_inventory(rollback, draft.state, Kubespray(prefix=version_prefix(plan)))
