@@ -109,7 +109,7 @@ def test_merge_and_revert_keep_every_write_and_survive_a_killed_runner(
         output_of(apply())
         assert_runs(NEW, OLD_ETCD)
         assert lost_since(census) == set()
-    assert "Rollback readiness: 0 findings" in comment
+    assert "Rollback readiness: passed" in comment
     assert "Not checked: rehearsal" not in comment
     assert writer.acknowledged
     assert writer.lost() == set()

@@ -253,6 +253,7 @@ async def test_every_rollback_that_drains_nodes_announces_its_downtime() -> None
         (warning,) = (f for f in plan.findings if f.code == "PAWL-W113")
         assert warning.message.count("Predicted downtime") == 1
         assert warning.message in text
+        assert ("Readiness check" in text) == (option.path.name == "previous-minor")
 
 
 @virtual

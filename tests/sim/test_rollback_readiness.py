@@ -16,6 +16,7 @@ from pawl.check.rollback.versions import Downgrade
 from pawl.core.model.errors import ConfigError, Refused, Unreachable
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.waivers import Waiver
+from pawl.core.planning import overview, render
 from pawl.core.release_data.store import default_release_data
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.compat_sources import FixedObjects
@@ -50,6 +51,8 @@ async def test_findings_block_the_plan_and_later_ones_stop_the_run(tmp_path: Pat
     clean = await rollback_plan()
     assert [f.code for f in clean.findings] == ["PAWL-C029"]
     assert [check.name for check in clean.skipped_checks] == ["rehearsal of the rollback"]
+    assert render.rollback_readiness(clean) == "0 findings, but some checks did not run"
+    assert "Readiness check  passed" in overview.text(replace(clean, skipped_checks=()))
 
     def fail() -> None:
         raise Unreachable("timeout")
@@ -65,6 +68,7 @@ async def test_findings_block_the_plan_and_later_ones_stop_the_run(tmp_path: Pat
     waivers.add(file, WAIVER, "2000-01-01")
     plan = await rollback_plan()
     assert plan.waivers == (WAIVER,)
+    assert render.rollback_readiness(replace(plan, skipped_checks=())) == "6 findings"
 
     cluster.world.manifests.append(device_class("late"))
     result = await run_plan(cluster, plan, run="back")

@@ -77,6 +77,8 @@ def key_facts(plan: Plan) -> list[tuple[str, str]]:
         facts.append(("Drains", f"{counted(len(nodes), 'node')}, respecting PodDisruptionBudgets"))
     facts += (("" if i else "Concurrency", line) for i, line in enumerate(render.concurrency(plan)))
     facts += (("" if i else "Test traffic", single_line(s)) for i, s in enumerate(plan.probe_load))
+    if readiness := render.rollback_readiness(plan):
+        facts.append(("Readiness check", readiness))
     if plan.notes:
         relevant = sum(note.verdict != "does not apply" for note in plan.notes)
         checked = f"{counted(len(plan.notes), 'urgent note')} checked"

@@ -47,6 +47,8 @@ PHASES: dict[Phase, str] = {
 MAX_SIMILAR_STEPS, SHOWN_SIMILAR_STEPS = 12, 4
 """If a plan has more than `MAX_SIMILAR_STEPS` similar steps in a row, its text output shows only
 the first `SHOWN_SIMILAR_STEPS` of them."""
+NOT_READINESS_CODES = ("PAWL-C029", "PAWL-U020", "PAWL-U021", "PAWL-W")
+"""The code prefixes of the findings that describe a rollback's effects instead of its readiness."""
 
 
 def describe_target(plan: Plan) -> str:
@@ -368,6 +370,17 @@ def review_sections(plan: Plan) -> list[str]:
     if overrides := pace_overrides(plan):
         lines += ["", f"Custom eviction pace: {', '.join(overrides)} (policy.pace)"]
     return lines
+
+
+def rollback_readiness(plan: Plan) -> str | None:
+    """Return the readiness check's result. Only the rollback of a finalized upgrade has one."""
+    if not (plan.origin and plan.origin.from_minor):
+        return None
+    count = sum(not f.code.startswith(NOT_READINESS_CODES) for f in plan.findings)
+    found = counted(count, "finding")
+    if plan.skipped_checks:
+        return f"{found}, but some checks did not run"
+    return found if count else "passed"
 
 
 def skipped_checks(plan: Plan) -> list[str]:

@@ -152,11 +152,8 @@ def _plan_lines(plan: Plan) -> Iterator[str]:
     impacts = dict.fromkeys(s.disruption for s in plan.steps if s.disruption not in ("", "none"))
     yield f"User impact: {markdown('; '.join(impacts)) if impacts else 'none expected'}."
     yield ""
-    if plan.origin and plan.origin.from_minor:
-        found = sum(
-            f.code.startswith(("PAWL-B", "PAWL-E", "PAWL-H", "PAWL-R")) for f in plan.findings
-        )
-        yield f"Rollback readiness: {counted(found, 'finding')}."
+    if readiness := render.rollback_readiness(plan):
+        yield f"Rollback readiness: {readiness}."
         yield ""
         yield from (f"{markdown(str(check))}\n" for check in plan.skipped_checks)
     if plan.findings:

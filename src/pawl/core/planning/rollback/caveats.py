@@ -49,7 +49,7 @@ def downgrade_warning(release: Version) -> Finding:
         f"returns to {release.minor_line} with its current data. Kubernetes does not support "
         "downgrades in general, and version emulation is an alpha feature. On real clusters, pawl "
         "has been tested only from 1.34 to 1.33 and from 1.31 to 1.30.",
-        "Review the readiness findings. If the old version fails, upgrade again.",
+        "If the old version fails, upgrade again.",
         warn=True,
     )
 
