@@ -257,6 +257,15 @@ async def test_every_rollback_that_drains_nodes_announces_its_downtime() -> None
 
 
 @virtual
+async def test_each_rollback_path_starts_with_a_different_sentence() -> None:
+    cluster = small_cluster()
+    await complete(cluster, build_plan(cluster, Target(kubernetes="1.37.0")), RUN)
+    paths = (await find_rollback_options(cluster.session(), RUN)).paths
+    openings = {option.path.description.split(". ")[0].rstrip(".") for option in paths}
+    assert len(openings) == len(paths) > 2
+
+
+@virtual
 async def test_record_of_another_version_or_with_unverifiable_images_is_refused() -> None:
     cluster = small_cluster(kubeadm=True)
     await upgrade(cluster)

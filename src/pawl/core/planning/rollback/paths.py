@@ -297,5 +297,6 @@ def _parts(plan: Plan) -> Iterator[tuple[str, list[Step]]]:
 
 def _combine(exits: Sequence[RollbackPath]) -> RollbackPath:
     """Combine the rollback descriptions of consecutive parts of a plan into a single
-    description."""
-    return RollbackPath(name=exits[-1].name, description=" ".join(e.description for e in exits))
+    description. It starts with the last of `exits`, which the cheaper paths do not revert."""
+    description = " ".join(e.description for e in reversed(exits))
+    return RollbackPath(name=exits[-1].name, description=description)
