@@ -180,7 +180,7 @@ def build_verdict(
     elif unknown := [f.description for f in figures if f.ok is None]:
         sentences.append(f"Not everything was measured: {unknown[0]}{_more(unknown)}.")
     elif not metric_failure and all(f.ok for f in availability):
-        sentences.append("No data was lost, and all targets were met.")
+        sentences.append("No etcd test write was lost, and all targets were met.")
     if metric_failure:
         sentences.append(f"A metric check failed: {metric_failure}")
     passed, missed, missing = (

@@ -15,6 +15,7 @@ from pawl.core.model.verification import MetricEvaluation
 from pawl.core.report import html, markdown
 from pawl.core.report import report as model
 from pawl.core.report.measured import measure
+from pawl.core.report.verdict import build_verdict
 
 PLAN = Plan(
     cluster="small",
@@ -81,6 +82,11 @@ def test_indicators_are_unmeasured_without_a_prober() -> None:
     assert "No prober was running" in report.verdict.summary
     indicators = [f for f in report.indicators if f.name != "changes not reverted"]
     assert {f.value for f in indicators} == {"not measured"}
+
+
+def test_successful_verdict_claims_only_the_measured_writes() -> None:
+    verdict = build_verdict("done", "Done.", (), _measured(before=5.0, during=5.0).measured)
+    assert verdict.summary == "Done. No etcd test write was lost, and all targets were met."
 
 
 def test_failed_request_determines_the_verdict() -> None:
