@@ -100,7 +100,7 @@ def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Pa
     assert "shop/StatefulSet/redis (about" in preview
     assert f"API servers   3 on {NEW}\n" in preview
     assert f"kubelets      3 on {NEW}, 3 on {OLD}\n" in preview
-    pawl(tmp_path, *workers, "--yes")
+    assert "Full report" not in pawl(tmp_path, *workers, "--yes", "-o", "json")
     assert versions(tmp_path) == ({NEW}, {OLD, NEW})
     title = f"partial rollback to Kubernetes {OLD} (the API servers stay at {NEW})"
     assert title in pawl(tmp_path, "report", code=3)
@@ -128,7 +128,10 @@ def test_crash_scenario_resumes_the_killed_run(tmp_path: Path) -> None:
 
 
 def test_bad_release_scenario_ends_on_the_previous_version(tmp_path: Path) -> None:
-    assert "failed: " in demo(tmp_path, "bad-release")
+    upgrade, _, rollback = demo(tmp_path, "bad-release").partition("$ pawl rollback --yes")
+    assert "failed: " in upgrade
+    assert "The rollback completed" in rollback
+    assert "Full report: pawl report " in rollback
     assert versions(tmp_path) == ({OLD}, {OLD})
     assert f"# demo: rollback to Kubernetes {OLD}\n" in pawl(tmp_path, "report", code=3)
 

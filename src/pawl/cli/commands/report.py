@@ -76,6 +76,13 @@ def report(
     return exit_codes.DONE if run_report.verdict.ok else exit_codes.FINDINGS
 
 
+def print_summary(run_report: Report) -> None:
+    """Print the summary of a report, and the command that shows the full report."""
+    print()
+    print_markdown(markdown.render(run_report, summary=True))
+    print(f"\nFull report: pawl report {run_report.run}")
+
+
 def write_report(run_report: Report, out: Path) -> None:
     """Write the report to a directory in every format, readable only by the current user."""
     out.mkdir(parents=True, exist_ok=True, mode=0o700)

@@ -9,6 +9,7 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from pawl.app import etcd_restore, wiring
+from pawl.app.report import report_on
 from pawl.app.rollback import (
     RollbackSelection,
     describe_rollback_paths,
@@ -17,10 +18,11 @@ from pawl.app.rollback import (
 )
 from pawl.cli.commands.etcd import print_restore
 from pawl.cli.commands.plan import print_text
+from pawl.cli.commands.report import print_summary
 from pawl.cli.identity import current_operator
 from pawl.cli.options import OUTPUT, ConfigFile, ProgressFormat
 from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
-from pawl.core.model.errors import Refused
+from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, encode
 from pawl.core.planning import overview, render
@@ -113,6 +115,11 @@ async def rollback(
             stop_listener=stop_on_signals,
             probe=probe,
         )
+        if result.done and output != "json" and not procedure.restore_follows:
+            try:
+                print_summary(report_on(session, result.run))
+            except PawlError as error:  # The rollback itself has succeeded.
+                _print_stderr(f"Cannot read the report: {error}\nRetry: pawl report {result.run}")
         return exit_code(result)
 
 

@@ -18,6 +18,7 @@ from pawl.app.session.complete import Session
 from pawl.cli import exit_codes
 from pawl.cli.commands import plan as plan_command
 from pawl.cli.commands.rehearse import offer_rehearsal
+from pawl.cli.commands.report import print_summary
 from pawl.cli.commands.run import print_dry_run, run_in_windows
 from pawl.cli.goal import parse_goal
 from pawl.cli.identity import current_operator
@@ -29,8 +30,6 @@ from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, resume_command
-from pawl.core.report import markdown
-from pawl.output.markdown import print_markdown
 
 
 @Parameter(name="*")
@@ -191,10 +190,7 @@ async def _run_and_report(plan: Plan, goal: Goal, config: Path | None, *, probe:
     if screen.result is None or not screen.result.done:
         return code
     async with wiring.open_session(config, offline=True) as session:
-        report = report_on(session, screen.result.run)
-        print()
-        print_markdown(markdown.render(report, summary=True))
-        print(f"\nFull report: pawl report {report.run}")
+        print_summary(report_on(session, screen.result.run))
         return max(code, _print_problems(session, goal))
 
 
