@@ -71,7 +71,9 @@ async def test_plan_rollback_and_reports_state_that_the_rollback_is_best_effort(
     assert [f.code for f in back.findings] == ["PAWL-C029"]
     assert found.paths[1].to_step in back.findings[0].remedy
     assert (await run_plan(cluster, back, run="run-back")).outcome == "done"
-    assert back.findings[0].message in build(back, cluster.journal.events("run-back"), None).notes
+    report = build(back, cluster.journal.events("run-back"), None)
+    assert sum(r.before != r.after for r in report.inventory if r.kind == "API server") == 1
+    assert back.findings[0].message in report.notes
 
 
 @virtual

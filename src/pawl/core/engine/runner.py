@@ -44,7 +44,7 @@ from pawl.core.engine.worker_skips import WorkerSkips
 from pawl.core.model import replay, run_state
 from pawl.core.model.conditions import Violated
 from pawl.core.model.errors import JournalLost, PawlError, Refused
-from pawl.core.model.events import RunEnded, RunStarted, StepDone, Waiting
+from pawl.core.model.events import RunEnded, RunStarted, StateObserved, StepDone, Waiting
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState
@@ -195,6 +195,10 @@ class Runner:
             if warning:
                 self._report_wait(warning)
         try:
+            if self._plan.is_rollback and not initial_view.run:
+                # A rollback has no Preflight step, which records this state for an upgrade.
+                before = StateObserved(when="before", state=state, **self._journal.stamp())
+                self._journal.append(before)
             ended = await self._with_steps(partial(self._loop, state))
         except JournalLost as lost:
             self._journal.lost = True

@@ -262,7 +262,7 @@ class BackupRecord(Detail, frozen=True, kw_only=True, tag="backup"):
 
 
 class StateObserved(Detail, frozen=True, kw_only=True, tag="state-observed"):
-    """The cluster state at the preflight or at the final verification."""
+    """The cluster state at the preflight, the start of a rollback, or the final verification."""
 
     when: Literal["before", "after"]
     state: ClusterState
