@@ -73,7 +73,7 @@ async def test_plan_rollback_and_reports_state_that_the_rollback_is_best_effort(
     assert (await run_plan(cluster, back, run="run-back")).outcome == "done"
     report = build(back, cluster.journal.events("run-back"), None)
     assert sum(r.before != r.after for r in report.inventory if r.kind == "API server") == 1
-    assert back.findings[0].message in report.notes
+    assert f"control plane: {back.findings[0].message}" in report.notes
 
 
 @virtual

@@ -277,7 +277,7 @@ def build(
             *inventory_notes,
             *pod_network_notes(run_events),
             *filter(None, [summarize_drains(drains)]),
-            *(f.message for f in plan.findings if f.code in ROLLBACK_LIMITS),
+            *(f"{f.subject}: {f.message}" for f in plan.findings if f.code in ROLLBACK_LIMITS),
             *(_rollback_note(events) if outcome != "done" else []),
         ),
         drained=drains,
