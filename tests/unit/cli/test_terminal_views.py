@@ -127,10 +127,13 @@ def test_overview_shows_downtime_and_skipped_checks() -> None:
     assert "Not checked: scan (--no-scan)" in text
 
 
-def test_overview_shows_each_verification_method_once() -> None:
-    binaries = tuple(replace(b, verified_by="no signature") for b in PLAN.binaries)
+def test_overview_shows_each_verification_method_with_its_binaries() -> None:
+    rows = (("etcd", "3.6.8", "a"), ("etcd", "3.7.0", "b"), ("kubelet", "1.37.0", "b"))
+    binaries = tuple(
+        replace(PLAN.binaries[0], component=c, version=v, verified_by=m) for c, v, m in rows
+    )
     text = overview.text(replace(PLAN, binaries=binaries))
-    assert "Binaries verified by\n  no signature\n\n" in text
+    assert "Verification of binaries\n  etcd 3.6.8: a\n  etcd 3.7.0, kubelet: b\n\n" in text
 
 
 def test_overview_shows_the_impact_of_restarts_without_a_load_balancer() -> None:

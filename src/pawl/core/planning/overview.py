@@ -47,7 +47,12 @@ def text(plan: Plan) -> str:
         lines += ["", "Points of no return", *points]
     lines += render.review_sections(plan)
     if methods := dict.fromkeys(b.verified_by for b in plan.binaries if b.verified_by):
-        lines += ["", "Binaries verified by", *(f"  {single_line(m)}" for m in methods)]
+        lines += ["", "Verification of binaries"]
+        for method in methods:
+            rows = [b for b in plan.binaries if b.verified_by == method]
+            others = {b.component for b in plan.binaries if b.verified_by not in ("", method)}
+            names = {b.component + (f" {b.version}" if b.component in others else "") for b in rows}
+            lines.append("  " + single_line(f"{', '.join(sorted(names))}: {method}"))
     return "\n".join([*lines, *render.skipped_checks(plan), "", f"Digest {plan.digest}"])
 
 
