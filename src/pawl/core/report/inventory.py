@@ -24,13 +24,12 @@ def compare(before: ClusterState | None, after: ClusterState | None) -> tuple[In
     cluster state was recorded."""
     old = _describe_components(before) if before else {}
     new = _describe_components(after) if after else {}
-    missing = "absent" if before and before.complete else None
     return tuple(
         InventoryRow(
             kind=kind,
             name=name,
-            before=old.get((kind, name), missing),
-            after=new.get((kind, name), "absent") if after else None,
+            before=old.get((kind, name), "absent" if before and before.complete else None),
+            after=new.get((kind, name), "absent" if after and after.complete else None),
         )
         for kind, name in dict.fromkeys([*old, *new])
     )

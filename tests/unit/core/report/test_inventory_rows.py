@@ -14,3 +14,5 @@ def test_node_is_unknown_rather_than_absent_if_the_api_was_down() -> None:
     broken = replace(empty, unread=(Unread(source="nodes", why="connection refused"),))
     assert [row.before for row in compare(empty, after)] == ["absent"]
     assert [row.before for row in compare(broken, after)] == [None]
+    assert [row.after for row in compare(after, empty)] == ["absent"]
+    assert [row.after for row in compare(after, broken)] == [None]
