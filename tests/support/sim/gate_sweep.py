@@ -14,12 +14,15 @@ import asyncio
 import inspect
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
 
+import pawl.core.steps
 from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
+from pawl.core.engine.context import Context
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.engine.runner import StopRequest
@@ -220,6 +223,20 @@ class Intercepted:
         return lambda *args, **kwargs: self._intercept(name, partial(method, *args, **kwargs))
 
 
+class StepTracker:
+    """An executor that records the step to which the current task and its children belong."""
+
+    def __init__(self) -> None:
+        self.step = ContextVar("step", default="")
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(pawl.core.steps, name)
+
+    async def perform(self, action: Any, ctx: Context) -> str:
+        self.step.set(ctx.step.id)
+        return await pawl.core.steps.perform(action, ctx)
+
+
 class Case:
     """One run with one fault, which begins at a point."""
 
@@ -232,7 +249,7 @@ class Case:
         self._effect, (self._kind, self._subject), self._point = effect, fault, point
         self._node = node_of(plan, effect)
         self._task: object = None
-        self._control_loop = asyncio.current_task()
+        self._control_loop, self._steps = asyncio.current_task(), StepTracker()
         self._earlier_changes = len(cluster.world.changes)
         self._stop, self._problems = StopRequest(), list[str]()
         self._calls, self._slow_calls = Counter[str](), dict[str, int]()
@@ -289,7 +306,9 @@ class Case:
         return distort(answer, self._kind, self._subject) if is_distorted else answer
 
     def _is_in_step(self) -> bool:
-        """Return whether a call can delay the step. The control loop's calls cannot."""
+        """Return whether a call can delay the step. The control loop and other steps cannot."""
+        if self._steps.step.get() not in ("", self._effect.step):
+            return False
         return asyncio.current_task() is not self._control_loop and any(
             getattr(e, "step", "") == self._effect.step for e in self._cluster.journal.entries[::-1]
         )
@@ -334,7 +353,14 @@ class Case:
             setattr(session, port, Intercepted(getattr(session, port), self._intercept))
         session.groups = {n: Intercepted(d, self._intercept) for n, d in session.groups.items()}
         try:
-            ended = await run_plan(cluster, self._plan, session=session, hook=self, stop=self._stop)
+            ended = await run_plan(
+                cluster,
+                self._plan,
+                session=session,
+                hook=self,
+                stop=self._stop,
+                executor=self._steps,
+            )
             if "bug in pawl" in ended.why:
                 self._problems.append(ended.why)
         except* (Crash, Fenced):

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 import pawl.core.steps
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.engine.effects import Effect, EffectHook
+from pawl.core.engine.executor import StepExecutor
 from pawl.core.engine.run_journal import RunListener
 from pawl.core.engine.runner import Runner, StopRequest
 from pawl.core.model.events import Approved, Paused, Resumed, RunEnded
@@ -123,12 +124,13 @@ async def run_plan(
     lock: object | None = None,
     run: str = RUN,
     wait: bool = True,
+    executor: StepExecutor = pawl.core.steps,
 ) -> RunEnded:
     """Run the plan in one simulated pawl process, and assert that steps ran in dependency order."""
     session = session or cluster.session(holder)
     session.journal.save_plan(plan)
     runner = Runner(
-        executor=pawl.core.steps,
+        executor=executor,
         ports=session,
         plan=plan,
         run=run,
