@@ -15,8 +15,10 @@ from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.check.changelog.facts import ApiFacts
 from pawl.core.engine import upgrade_records
 from pawl.core.model.errors import Refused, Unreachable
+from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.facts.host_config import Document, HostUse, Setting
 from pawl.core.model.findings import finding
+from pawl.core.model.kube.facts import PodShape, Workloads
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.config import KubesprayConfig
 from pawl.core.model.version import Minor
@@ -25,6 +27,7 @@ from pawl.core.planning import overview
 from pawl.core.planning.rollback.paths import previous_version_path
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
+from pawl.simulator.ports import SimWorkloads
 from support.sampling import sampled
 from support.sim.harness import (
     RUN,
@@ -234,9 +237,10 @@ async def test_rollback_lists_current_drain_blockers_and_drops_old_waivers() -> 
 
 
 @virtual
-async def test_every_rollback_that_drains_nodes_announces_its_downtime() -> None:
+async def test_every_rollback_that_drains_nodes_announces_its_downtime_and_data_loss() -> None:
     cluster = small_cluster()
     redis = Deployment(namespace="shop", name="redis", replicas=1, kind="StatefulSet", service=True)
+    redis.shape = PodShape(has_empty_dir=True)
     cluster.world.pods.deployments.append(redis)
     cluster.world.settle()
     session = cluster.session()
@@ -253,7 +257,26 @@ async def test_every_rollback_that_drains_nodes_announces_its_downtime() -> None
         (warning,) = (f for f in plan.findings if f.code == "PAWL-W113")
         assert warning.message.count("Predicted downtime") == 1
         assert warning.message in text
+        assert "stores data in an emptyDir" in text
         assert ("Readiness check" in text) == (option.path.name == "previous-minor")
+
+
+@virtual
+async def test_rollback_preview_names_the_workloads_that_it_could_not_read() -> None:
+    class DeniedWorkloads(SimWorkloads):
+        async def read(self) -> Workloads:
+            return replace(await super().read(), unread=(Unread(source="pods", why="denied"),))
+
+    cluster = small_cluster()
+    await upgrade(cluster)
+    session = cluster.session()
+    session.workloads = DeniedWorkloads(session.process)
+    options = await find_rollback_options(session, RUN)
+    path = previous_version_path(options.paths)
+    assert path is not None
+    plan = (await prepare_rollback(options, session, path.to_step)).plan
+    assert plan is not None
+    assert "Not checked: drains (pods could not be read: denied)" in overview.text(plan)
 
 
 @virtual
