@@ -134,12 +134,13 @@ def _coverage(measured: ProbeResults | None, unwatched: Sequence[Interval]) -> I
 def _etcd(etcd: EtcdStats, rounds: int) -> Iterator[Indicator]:
     wrote = etcd.acked + etcd.failed > 0
     none_lost = etcd.acked > 0 and etcd.lost == 0 and not etcd.read_back_errors
+    members = counted(etcd.read_back_from, "member")
     lost = _indicator(
         WRITES_LOST,
         f"{etcd.lost} of {etcd.acked:,}",
         "0",
         False if etcd.lost else none_lost or None,
-        f"{etcd.lost} of {etcd.acked:,} {WRITES_LOST} (checked on {etcd.read_back_from} members)",
+        f"{etcd.lost} of {etcd.acked:,} {WRITES_LOST} (checked on {members})",
     )
     yield replace(lost, data_integrity=True)
     name = "etcd writes failed by their deadline"
