@@ -258,6 +258,7 @@ async def test_every_rollback_that_drains_nodes_announces_its_downtime_and_data_
         assert warning.message.count("Predicted downtime") == 1
         assert warning.message in text
         assert "stores data in an emptyDir" in text
+        assert ("API servers unchanged" in text) == (option is options.paths[0])
         assert ("Readiness check" in text) == (option.path.name == "previous-minor")
 
 

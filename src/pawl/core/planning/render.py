@@ -84,6 +84,8 @@ def describe_target(plan: Plan) -> str:
         parts.append("etcd defragmentation")
     if t.only:
         parts.append(f"only {', '.join(t.only)}")
+    elif plan.is_rollback and t.kubernetes and all(s.phase != "control-plane" for s in plan.steps):
+        parts.append("API servers unchanged")
     parts += t.selection
     if t.confirm_nodes:
         parts.append("an approval for each node")
