@@ -121,7 +121,7 @@ def _irrelevance_reason(item: ReleaseNote, facts: Facts) -> str | None:
         and not _NOT_ONLY_WINDOWS.search(text)
         and all(n.os_image and "windows" not in n.os_image.lower() for n in state.nodes)
     ):
-        return f"applies only to Windows, and none of the {len(state.nodes)} nodes runs Windows"
+        return "applies only to Windows, and no node runs Windows"
     if _CLIENT_GO.match(text) and item.category not in URGENT:
         return "applies only to developers who use this Go library, not to the cluster"
     return None
@@ -137,7 +137,7 @@ def _without_kubeadm(facts: Facts) -> str | None:
     servers = [h.component("kube-apiserver") for h in hosts if "control-plane" in h.roles]
     if not servers or any(server.pod or not server.selected_version for server in servers):
         return None
-    return f"kubeadm does not manage this cluster: all {len(servers)} API servers are systemd units"
+    return "kubeadm does not manage this cluster: every API server is a systemd unit"
 
 
 def _runtime_evidence(text: str, facts: Facts) -> list[str]:

@@ -89,7 +89,7 @@ def selinux_mount(facts: Facts) -> Decision | None:
     if not facts.files_read or not kubelets or any(not u.selinux for u in kubelets):
         return None
     evidence = [f"SELinux is {u.selinux} on {u.host}" for u in kubelets if u.selinux != "disabled"]
-    return _verdict(evidence, f"SELinux is disabled on all {len(kubelets)} hosts with a kubelet")
+    return _verdict(evidence, "SELinux is disabled on every host with a kubelet")
 
 
 @rule(143214, 143215)
@@ -295,7 +295,7 @@ def cgroup_v1(facts: Facts) -> Decision | None:
     if not facts.files_read or not kubelets or any(read.get(h) is None for h in kubelets):
         return None
     old = [f"{host} has cgroup v1" for host in kubelets if read[host] == 1]
-    return _verdict(old, f"all {len(kubelets)} hosts with a kubelet have cgroup v2")
+    return _verdict(old, "every host with a kubelet has cgroup v2")
 
 
 @rule(125163, 124316, 134947)

@@ -102,7 +102,7 @@ def analyze_pdb(
         if not cause and live and expected == 0:
             cause = "no controller"
             why = (
-                f"its {len(live)} pods have no controller, so {format_requirement(budget)} is "
+                f"its pods have no controller, so {format_requirement(budget)} is "
                 "computed from a replica count of 0. Only an integer minAvailable works for pods "
                 "without a controller."
             )
