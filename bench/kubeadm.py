@@ -51,8 +51,8 @@ SOURCES = "/etc/apt/sources.list.d/kubernetes.list"
 class DocumentedUpgrade:
     """The procedure in "Upgrading kubeadm clusters" and "Upgrading Linux nodes" on kubernetes.io.
 
-    It deviates only by confirming kubeadm's prompt, ignoring the cgroup v1 preflight error and
-    draining pods that use emptyDir volumes.
+    It deviates only by confirming kubeadm's prompt, ignoring the cgroup v1 preflight error,
+    draining pods that use emptyDir volumes, and repeating a kubectl command that fails.
     """
 
     def __init__(self, path: Path, version: str) -> None:
@@ -66,6 +66,11 @@ class DocumentedUpgrade:
         """Print a shell command and run it on a host as root. Raise an exception if it fails."""
         print(f"{host.name}# {command}", flush=True)
         subprocess.run(self.ssh(host, shlex.join(["sudo", "sh", "-c", command])), check=True)
+
+    def kubectl(self, arguments: str) -> None:
+        """Run kubectl up to five times, because a restarting API server can reject it."""
+        attempt = f"{KUBECTL} {arguments} && exit; sleep 1"
+        self.run_on(self.control_planes[0], f"for _ in 1 2 3 4 5; do {attempt}; done; exit 1")
 
     def install_packages(self, host: HostConfig, *names: str) -> None:
         pinned = " ".join(f"{name}='{self.version}-*'" for name in names)
@@ -101,11 +106,10 @@ class DocumentedUpgrade:
             )
         else:
             self.run_on(host, f"kubeadm upgrade node {IGNORE_PREFLIGHT_FLAG}")
-        drain = "--ignore-daemonsets --delete-emptydir-data"
-        self.run_on(self.control_planes[0], f"{KUBECTL} drain {host.node_name} {drain}")
+        self.kubectl(f"drain {host.node_name} --ignore-daemonsets --delete-emptydir-data")
         self.install_packages(host, "kubelet", "kubectl")
         self.run_on(host, "systemctl daemon-reload && systemctl restart kubelet")
-        self.run_on(self.control_planes[0], f"{KUBECTL} uncordon {host.node_name}")
+        self.kubectl(f"uncordon {host.node_name}")
 
     def run(self) -> None:
         for host in self.hosts:
