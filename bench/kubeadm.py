@@ -17,6 +17,7 @@ import os
 import shlex
 import subprocess
 import sys
+import time
 from functools import partial
 from pathlib import Path
 
@@ -46,13 +47,14 @@ OLD_ETCD, NEW_ETCD = ("3.6.8", "3.7.0") if NEW in NEWEST else ("3.5.33", "3.6.14
 KUBECTL = "kubectl --kubeconfig=/etc/kubernetes/admin.conf"
 IGNORE_PREFLIGHT_FLAG = "--ignore-preflight-errors=SystemVerification"
 SOURCES = "/etc/apt/sources.list.d/kubernetes.list"
+ATTEMPTS = 10
 
 
 class DocumentedUpgrade:
     """The procedure in "Upgrading kubeadm clusters" and "Upgrading Linux nodes" on kubernetes.io.
 
     It deviates only by confirming kubeadm's prompt, ignoring the cgroup v1 preflight error,
-    draining pods that use emptyDir volumes, and repeating a kubectl command that fails.
+    draining pods that use emptyDir volumes, and repeating a command that fails.
     """
 
     def __init__(self, path: Path, version: str) -> None:
@@ -63,14 +65,17 @@ class DocumentedUpgrade:
         self.is_staged = False
 
     def run_on(self, host: HostConfig, command: str) -> None:
-        """Print a shell command and run it on a host as root. Raise an exception if it fails."""
-        print(f"{host.name}# {command}", flush=True)
-        subprocess.run(self.ssh(host, shlex.join(["sudo", "sh", "-c", command])), check=True)
+        """Print a shell command and run it on a host as root.
 
-    def kubectl(self, arguments: str) -> None:
-        """Run kubectl up to five times, because a restarting API server can reject it."""
-        attempt = f"{KUBECTL} {arguments} && exit; sleep 1"
-        self.run_on(self.control_planes[0], f"for _ in 1 2 3 4 5; do {attempt}; done; exit 1")
+        A new kubelet restarts its node's API server, which can make the next commands fail. Raise
+        an exception only if every attempt fails.
+        """
+        ssh = self.ssh(host, shlex.join(["sudo", "sh", "-c", command]))
+        for attempt in range(1, ATTEMPTS + 1):
+            print(f"{host.name}# {command}", flush=True)
+            if subprocess.run(ssh, check=attempt == ATTEMPTS).returncode == 0:
+                return
+            time.sleep(1)
 
     def install_packages(self, host: HostConfig, *names: str) -> None:
         pinned = " ".join(f"{name}='{self.version}-*'" for name in names)
@@ -106,10 +111,11 @@ class DocumentedUpgrade:
             )
         else:
             self.run_on(host, f"kubeadm upgrade node {IGNORE_PREFLIGHT_FLAG}")
-        self.kubectl(f"drain {host.node_name} --ignore-daemonsets --delete-emptydir-data")
+        drain = "--ignore-daemonsets --delete-emptydir-data"
+        self.run_on(self.control_planes[0], f"{KUBECTL} drain {host.node_name} {drain}")
         self.install_packages(host, "kubelet", "kubectl")
         self.run_on(host, "systemctl daemon-reload && systemctl restart kubelet")
-        self.kubectl(f"uncordon {host.node_name}")
+        self.run_on(self.control_planes[0], f"{KUBECTL} uncordon {host.node_name}")
 
     def run(self) -> None:
         for host in self.hosts:
