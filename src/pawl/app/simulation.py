@@ -12,6 +12,7 @@ import os
 import signal
 from collections.abc import Callable
 from contextlib import AsyncExitStack
+from contextvars import ContextVar
 from pathlib import Path
 from typing import NoReturn
 
@@ -39,6 +40,10 @@ SIMULATED_ATTRIBUTES = (
 )  # fmt: skip
 """The `Session` attributes that are replaced with their simulated versions from `SimSession`."""
 
+IN_MEMORY_WORLD: ContextVar[World | None] = ContextVar("world", default=None)
+"""A simulated cluster that sessions use instead of the file. Unlike the file, it keeps scheduled
+events and injected faults between the commands of a test."""
+
 
 class SimulatedSession(Session):
     """A session whose cluster is simulated and persists between processes."""
@@ -47,19 +52,25 @@ class SimulatedSession(Session):
         self, config: Config, path: Path, stack: AsyncExitStack, files: ScheduleFile
     ) -> None:
         super().__init__(config, path, stack, files)
+        if world := IN_MEMORY_WORLD.get():
+            self.observer = self._connect(world).observer
+            return
         # Runners that use a database share only the backup directory.
         directory = Path(config.backup.directory) if config.store else self.state_dir
         self._file = file = WorldFile(directory, World(created_at=0.0))
         file.load()
-        _require_simulated_hosts(config, path, file.world)
-        simulated = SimSession(file.world, config, MemoryJournal(), SimLock(), "pawl")
-        simulated.process.clock = file.world.clock  # loading the file moves this clock
-        vars(self).update({name: getattr(simulated, name) for name in SIMULATED_ATTRIBUTES})
-        self.observer = _ReloadingObserver(simulated.process, file)
+        self.observer = _ReloadingObserver(self._connect(file.world).process, file)
         lock = _SavingLock(self.lock, file)
         vars(self).update(lock=lock, journal=_SavingJournal(self.journal, lock.save_if_held))
         if file.kill_after_stop:
             file.world.on("after", "stop", file.kill_after_stop, self._kill)
+
+    def _connect(self, world: World) -> SimSession:
+        _require_simulated_hosts(self.config, self.path, world)
+        simulated = SimSession(world, self.config, MemoryJournal(), SimLock(), "pawl")
+        simulated.process.clock = world.clock  # loading the file moves this clock
+        vars(self).update({name: getattr(simulated, name) for name in SIMULATED_ATTRIBUTES})
+        return simulated
 
     def _kill(self, _: World) -> None:
         self._file.kill_after_stop = ""

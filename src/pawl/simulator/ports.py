@@ -14,7 +14,7 @@ from typing import IO
 import msgspec
 
 from pawl.core.model.errors import CheckExpired, StepFailed, Temporary, Unreachable
-from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Host
+from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Host, Unread
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.kube.storage import StorageItem
 from pawl.core.model.version import Minor, Version
@@ -60,9 +60,9 @@ class SimObserver(SimPort):
         world = process.world
         if not world.slow_reads:
             world = await process.spend(seconds)
-            return snapshot(world, process.clock.offset, reuse)
+            return _readable_state(snapshot(world, process.clock.offset, reuse))
         world.advance()
-        state = snapshot(world, process.clock.offset, reuse)
+        state = _readable_state(snapshot(world, process.clock.offset, reuse))
         await process.spend(seconds)
         return state
 
@@ -107,6 +107,14 @@ class SimObserver(SimPort):
                 for c in fresh.controllers
             ),
         )
+
+
+def _readable_state(state: ClusterState) -> ClusterState:
+    """Remove the nodes and add-ons from a cluster state if no API server is ready to list them."""
+    if not state.api_servers or any(server.ready for server in state.api_servers):
+        return state
+    unread = (*state.unread, Unread(source="nodes", why="connection refused"))
+    return msgspec.structs.replace(state, nodes=(), add_ons=(), unread=unread)
 
 
 def require_recent_check(world: World, host: SimHost, since: float | None) -> None:

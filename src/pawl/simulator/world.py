@@ -49,6 +49,9 @@ from pawl.simulator.observe import snapshot
 from pawl.simulator.virtual import EPOCH, VirtualClock, count_from
 
 LOAD_BALANCER = "lb-1"
+CRASH_LOOP_SECONDS = (1.5, 12.0, 32.0, 72.0, 152.0)
+"""The times of a crashing static pod's first restarts. The kubelet restarts a container at once,
+and then after a back-off that starts at 10 seconds and doubles."""
 
 
 @dataclass(frozen=True)
@@ -163,6 +166,7 @@ class World:
         self._heap: list[tuple[float, int, Callable[[], object]]] = []
         self._order = count_from(0)
         self._skew_seen: object = None
+        self._stalled_at: float | None = None
         self.configured: set[str] = set()
         """The kubeadm phases that have already run."""
         self.etcd = SimEtcd(self)
@@ -205,7 +209,10 @@ class World:
                 self.boot(host.name)
             for component, unit in host.units.items():
                 if unit.state == "starting":  # in a crash loop
-                    unit.state = "failed"
+                    if component in host.pods:
+                        unit.restarts = len(CRASH_LOOP_SECONDS)
+                    else:
+                        unit.state = "failed"
                 elif unit.state == "stopping":
                     unit.state = "down"
                     if component in host.pods and component not in host.stopped:
@@ -233,6 +240,7 @@ class World:
         with self.instant(), self.pods.indexed():
             self.etcd.settle()
             self.pods.settle()
+            self._delay_stalled_rollouts()
             self._check()
 
     def briefly(self, seconds: float, fault: set[str], *names: str) -> None:
@@ -289,7 +297,7 @@ class World:
         unit.ready_at = self.now + START_SECONDS.get(component, 1.0)
         refused = component == "etcd" and self.etcd.fails_to_start(host)
         if refused or self._is_in(self.crashing, host, component, version):
-            self._crash_loop(host, component)
+            self.crash_loop(host, component)
         elif self._is_in(self.never_ready, host, component, version):
             unit.ready_at = NEVER
         else:
@@ -312,9 +320,14 @@ class World:
     ) -> bool:
         return (component, version) in faults or (f"{component}@{host.name}", version) in faults
 
-    def _crash_loop(self, host: SimHost, component: str) -> None:
+    def crash_loop(self, host: SimHost, component: str) -> None:
+        """Make a component exit after each start. systemd gives up, but the kubelet never does."""
         unit = host.units[component]
         unit.ready_at, unit.state = NEVER, "starting"
+        if component in host.pods:
+            for seconds in CRASH_LOOP_SECONDS:
+                self.later(seconds, partial(self._count_restart, unit, unit.since))
+            return
 
         def again() -> None:
             if unit.state != "starting":
@@ -326,6 +339,10 @@ class World:
                 self.later(1.0, again)
 
         self.later(0.5, again)
+
+    def _count_restart(self, unit: Unit, since: float) -> None:
+        if unit.state == "starting" and unit.since == since:
+            unit.restarts += 1
 
     def _came_up(self, host: SimHost, component: str) -> None:
         if self.runs(host.name, component) and component in ("kubelet", "kube-proxy"):
@@ -373,7 +390,25 @@ class World:
         if entry is not None and entry.admin == "ready" and len(serving) > 1:
             self.violations.append(f"API server {host.name} was stopped while in the balancer")
 
+    def has_controllers(self) -> bool:
+        """Return whether a controller manager and a scheduler run, which every new pod needs."""
+        for component in ("kube-controller-manager", "kube-scheduler"):
+            if any(self.runs(name, component) for name in self.hosts):
+                continue
+            # In a dry run, the controllers may be on hosts that pawl does not know.
+            if any(component in host.units for host in self.hosts.values()):
+                return False
+        return True
+
+    def _delay_stalled_rollouts(self) -> None:
+        """Add the time that has passed without controllers to each unfinished add-on rollout."""
+        for add_on in self.add_ons.values():
+            if self._stalled_at is not None and add_on.complete_at > self._stalled_at:
+                add_on.complete_at += self.now - self._stalled_at
+        self._stalled_at = self.now if self.add_ons and not self.has_controllers() else None
+
     def observe_add_on(self, add_on: SimAddOn) -> AddOn:
+        self._delay_stalled_rollouts()
         hosts = (self.hosts.get(node.host) for node in self.nodes.values())
         dead = sum(h is not None and not h.up and not h.rebooting for h in hosts)
         return add_on.observe(self.now, len(self.nodes), dead)

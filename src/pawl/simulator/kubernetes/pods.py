@@ -209,6 +209,8 @@ class SimPods:
     requests"."""
     full: bool = False
     """Whether all simulated nodes are full, so that no new pod can be scheduled."""
+    rejects_pods: Callable[[], bool] | None = None
+    """Returns whether admission control, such as a fail-closed webhook, rejects all new pods."""
     unread: tuple[Unread, ...] = ()
     """The Kubernetes resources that the simulator reports as unreadable when pawl lists the
     workloads."""
@@ -356,6 +358,9 @@ class SimPods:
         existing = {p.name for p in self.pods_of(d)}
         return [name for i in range(d.replicas) if (name := f"{d.name}-{i}") not in existing]
 
+    def _can_create_pods(self) -> bool:
+        return self.world.has_controllers() and not (self.rejects_pods and self.rejects_pods())
+
     def _create_pods(self, deployment: Deployment, count: int, fixed_name: str = "") -> None:
         accepts_pods = (
             self.alive if deployment.tolerant or deployment.node_name else self.is_schedulable
@@ -365,7 +370,7 @@ class SimPods:
         open_nodes = [
             n for n in self.nodes.values() if accepts_pods(n) and required in ("", n.name)
         ]
-        if not open_nodes or self.full:
+        if not open_nodes or self.full or not self._can_create_pods():
             return
         if not deployment.tolerant:
             preferred = [n for n in open_nodes if markers.UPGRADE_TAINT not in n.taints]
@@ -480,15 +485,19 @@ class SimPods:
         starting = [p for p in live if p.ready_at > self.world.now]
         rolling = d is not None and any(p.revision < d.revision for p in live)
         pending = ""
+        failure = next((f"pod {p.name}: {p.waiting}" for p in starting if p.waiting), "")
         if d and len(pods if d.has_ordinals else live) < d.replicas + (rolling and not starting):
-            pending = f"{d.name}-new is Pending: 0/{len(self.nodes)} nodes are available."
+            if self._can_create_pods():
+                pending = f"{d.name}-new is Pending: 0/{len(self.nodes)} nodes are available."
+            else:
+                failure = "no pod was created"
         return ReplicaStatus(
             ready_uids=frozenset(p.uid for p in live if p.ready_at <= self.world.now),
             desired=d.replicas if d else len(pods),
             has_scale=d is not None and not is_custom(d.kind),
             pending=pending,
             starting=tuple(p.name for p in starting),
-            failure=next((f"pod {p.name}: {p.waiting}" for p in starting if p.waiting), ""),
+            failure=failure,
             rolling=rolling,
             restarted_at=str(d.revision) if d else "",
         )
