@@ -4,16 +4,20 @@ availability and handling requests to stop."""
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
 from typing import Any
 
 import anyio
 from anyio.abc import TaskGroup
+from msgspec.structs import replace
 
 import pawl.core.steps
 from pawl.app import own_plans, packs
 from pawl.app.cluster import Cluster
+from pawl.app.monitoring import monitored
 from pawl.app.plan_verification import verified_plan
 from pawl.app.progress import SILENT, Progress, RunResult
+from pawl.app.report import record_unannounced_outages
 from pawl.app.selection import require_same_cluster
 from pawl.core.engine.concurrent import first_exception, with_background_task
 from pawl.core.engine.effects import EffectHook
@@ -26,6 +30,7 @@ from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, WAITING
 from pawl.core.ports.lock import Locked, check_free
 from pawl.core.ports.prober import Load, Prober
+from pawl.core.report.verdict import total_downtime
 
 StopListener = Callable[[StopRequest, anyio.CancelScope], Coroutine[Any, Any, None]]
 """A task that listens for stop requests during a run. Calling `StopRequest.request` ends the run at
@@ -35,6 +40,45 @@ the next safe point. Canceling the scope ends it immediately, which is also safe
 async def no_stop_listener(_: StopRequest, __: anyio.CancelScope) -> None:
     """Do not listen for requests to stop the run, such as Ctrl-C. `pawl runs pause` and
     `pawl runs abort` still work, because the run reads them from its journal."""
+
+
+async def execute_run(
+    cluster: Cluster,
+    plan: Plan,
+    run: str,
+    *,
+    progress: Progress,
+    stop_listener: StopListener,
+    probe: bool,
+    wait: bool = True,
+    hook: EffectHook | None = None,
+) -> RunResult:
+    """Execute an upgrade or a rollback with its debug log and the prober, and evaluate the result.
+
+    See `execute_plan` for the arguments.
+    """
+
+    async def execute(progress: Progress) -> RunResult:
+        steps = partial(
+            execute_plan,
+            cluster,
+            plan,
+            run,
+            progress=progress,
+            stop_listener=stop_listener,
+            wait=wait,
+            run_packs=not plan.is_rollback,
+            hook=hook,
+        )
+        return await run_with_prober(cluster, plan, run, progress, steps, probe=probe)
+
+    result = await monitored(cluster, run, progress, execute)
+    if result.done and (outages := await record_unannounced_outages(cluster, run)):
+        progress.on_message(
+            f"unannounced downtime: {total_downtime(outages)}; see pawl report {run}"
+        )
+        return replace(result, outages=outages)
+    return result
 
 
 async def execute_plan(
@@ -195,7 +239,7 @@ async def run_with_prober(
         if state.outcome in ENDED or not (state.run or was_running):
             await stop_prober(cluster)
         raise
-    await _stop_prober_unless_needed(cluster, (result.rollback or result).run, progress)
+    await _stop_prober_unless_needed(cluster, run, progress)
     return result
 
 

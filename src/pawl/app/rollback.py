@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 import msgspec
 
 from pawl.app import own_plans
@@ -11,11 +9,9 @@ from pawl.app.cluster import Cluster
 from pawl.app.execution import (
     StopListener,
     abort_upgrade_run,
-    execute_plan,
+    execute_run,
     no_stop_listener,
-    run_with_prober,
 )
-from pawl.app.monitoring import monitored
 from pawl.app.observe import observe_with_retry
 from pawl.app.operator_commands import approve
 from pawl.app.progress import SILENT, Progress, RunResult
@@ -152,21 +148,14 @@ async def run_rollback(
     own_plans.remember(cluster, rollback_plan)
     approve(cluster, rollback_plan, by=by)
     rollback_run = f"{new_run_id(rollback_plan, cluster.clock.now())}-rollback"
-
-    async def execute(progress: Progress) -> RunResult:
-        go = partial(
-            execute_plan,
-            cluster,
-            rollback_plan,
-            rollback_run,
-            progress=progress,
-            stop_listener=stop_listener,
-        )
-        return await run_with_prober(
-            cluster, rollback_plan, rollback_run, progress, go, probe=probe
-        )
-
-    return await monitored(cluster, rollback_run, progress, execute)
+    return await execute_run(
+        cluster,
+        rollback_plan,
+        rollback_run,
+        progress=progress,
+        stop_listener=stop_listener,
+        probe=probe,
+    )
 
 
 async def roll_back_if_checks_failed(
@@ -175,6 +164,7 @@ async def roll_back_if_checks_failed(
     *,
     progress: Progress = SILENT,
     stop_listener: StopListener = no_stop_listener,
+    probe: bool = True,
 ) -> RunResult:
     """Roll back the nodes automatically if failed metric checks paused the run.
 
@@ -208,7 +198,7 @@ async def roll_back_if_checks_failed(
         by=AUTOMATIC_ROLLBACK_ACTOR,
         progress=progress,
         stop_listener=stop_listener,
-        probe=False,
+        probe=probe,
     )
     return msgspec.structs.replace(result, rollback=rollback_result)
 

@@ -12,14 +12,13 @@ from pawl.app.cluster import Cluster
 from pawl.app.execution import (
     StopListener,
     execute_plan,
+    execute_run,
     no_stop_listener,
-    run_with_prober,
     stop_prober,
 )
 from pawl.app.launch import has_live_runner
 from pawl.app.monitoring import monitored, with_heartbeat
 from pawl.app.progress import SILENT, Progress, RunResult
-from pawl.app.report import record_unannounced_outages
 from pawl.app.rollback import roll_back_if_checks_failed
 from pawl.app.selection import require_same_cluster, require_unfinished, select_run
 from pawl.core.decision import approvals
@@ -33,7 +32,6 @@ from pawl.core.model.events import RunEnded
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, WAITING, RunState
 from pawl.core.ports.lock import check_free
-from pawl.core.report.verdict import total_downtime
 from pawl.core.scheduling import scheduling
 
 SCHEDULE_RELOAD_SECONDS = 2.0
@@ -113,31 +111,26 @@ async def _run(
     A step that an earlier process left incomplete is finished first, even outside a window.
     """
 
-    async def run_steps(progress: Progress) -> RunResult:
-        checked = not plan.is_rollback
-        result = await execute_plan(
+    async def execute(progress: Progress) -> RunResult:
+        steps = partial(
+            execute_run,
             cluster,
             plan,
             run,
             progress=progress,
             stop_listener=stop_listener,
+            probe=probe,
             wait=wait,
-            run_packs=checked,
             hook=hook,
         )
-        return await roll_back_if_checks_failed(
-            cluster, result, progress=progress, stop_listener=stop_listener
-        )
-
-    async def execute(progress: Progress) -> RunResult:
-        with_prober = partial(
-            run_with_prober, cluster, plan, run, progress, partial(run_steps, progress), probe=probe
-        )
         work = partial(
-            with_background_task, partial(_reload_schedule_forever, cluster, progress), with_prober
+            with_background_task, partial(_reload_schedule_forever, cluster, progress), steps
         )
         # If another runner began the run and died, watching its Lease early speeds up the takeover.
-        return await (with_background_task(cluster.lease.watch, work) if view.run else work())
+        result = await (with_background_task(cluster.lease.watch, work) if view.run else work())
+        return await roll_back_if_checks_failed(
+            cluster, result, progress=progress, stop_listener=stop_listener, probe=probe
+        )
 
     require_same_cluster(plan, cluster.config.cluster)
     approval = partial(_wait_for_approval, cluster, plan, run, wait=wait)
@@ -159,12 +152,7 @@ async def _run(
         if view.run:
             _record_window_wait(cluster, view, ended, wait=wait)
         return RunResult(run=run, ended=ended, until=hold.until)
-    result = await monitored(cluster, run, progress, execute)
-    if result.done and (outages := await record_unannounced_outages(cluster, run)):
-        progress.on_message(
-            f"unannounced downtime: {total_downtime(outages)}; see pawl report {run}"
-        )
-        return replace(result, outages=outages)
+    result = await with_heartbeat(cluster, progress, "preparing the run", execute)
     if result.ended is not None and result.ended.outcome == WAITING:
         hold = _schedule_hold(cluster, plan, read_run_state(cluster.journal, run))
         # If there is no hold, the window has opened in the meantime.

@@ -9,6 +9,7 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from pawl.app import etcd_restore, wiring
+from pawl.app.notifications import run_notifications
 from pawl.app.report import report_on
 from pawl.app.rollback import (
     RollbackSelection,
@@ -22,7 +23,7 @@ from pawl.cli.commands.report import print_summary
 from pawl.cli.identity import current_operator
 from pawl.cli.options import OUTPUT, ConfigFile, ProgressFormat
 from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
-from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, encode
 from pawl.core.planning import overview, render
@@ -105,21 +106,18 @@ async def rollback(
                 file=sys.stderr if output == "json" else sys.stdout,
             )
             return 0
-        screen = RunScreen(output)
-        result = await run_rollback(
-            session,
-            selection.run,
-            rollback_plan,
-            by=current_operator(),
-            progress=screen,
-            stop_listener=stop_on_signals,
-            probe=probe,
-        )
+        async with run_notifications(session, rollback_plan.digest):
+            result = await run_rollback(
+                session,
+                selection.run,
+                rollback_plan,
+                by=current_operator(),
+                progress=RunScreen(output),
+                stop_listener=stop_on_signals,
+                probe=probe,
+            )
         if result.done and output != "json" and not procedure.restore_follows:
-            try:
-                print_summary(report_on(session, result.run))
-            except PawlError as error:  # The rollback itself has succeeded.
-                _print_stderr(f"Cannot read the report: {error}\nRetry: pawl report {result.run}")
+            print_summary(report_on(session, result.run))
         return exit_code(result)
 
 
