@@ -56,7 +56,7 @@ async def test_workers_return_before_the_control_plane_canary(surge: bool) -> No
 async def test_groups_return_with_hosts_in_place(role: GroupRole, kubeadm: bool) -> None:
     cluster = grouped(role, kubernetes=OLD, kubeadm=kubeadm)
     kinds = [s.action.kind for s in (await roll_back(cluster, await upgrade(cluster))).steps]
-    assert ("revert-kubeadm-config" in kinds[: kinds.index("publish-template")]) == kubeadm
+    assert ("sync-kubeadm-config" in kinds[: kinds.index("publish-template")]) == kubeadm
     assert_rolled_back(cluster)
 
 

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.check.kubeadm_config import parse_config
-from pawl.core.model.actions import StageImages, UpdateKubeadmConfig, UpgradeAddOns
+from pawl.core.model.actions import StageImages, SyncKubeadmConfig, UpgradeAddOns
 from pawl.core.model.errors import Temporary
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.plan import Plan
@@ -74,14 +74,16 @@ async def test_flags_that_pawl_sets_are_added_to_kubeadm_config_once() -> None:
     assert (await run_plan(cluster, build_plan(cluster, target))).outcome == "done"
     assert cluster.world.kubeadm_flags == FLAGS
 
-    async def updates() -> list[UpdateKubeadmConfig]:
+    async def updates() -> list[SyncKubeadmConfig]:
         evidence = PlanEvidence(kubeadm=parse_config(await cluster.session().kube.kubeadm_config()))
         steps = build_plan(cluster, replace(target, only=()), evidence=evidence).steps
-        return [s.action for s in steps if isinstance(s.action, UpdateKubeadmConfig)]
+        return [
+            s.action for s in steps if isinstance(s.action, SyncKubeadmConfig) and s.action.flags
+        ]
 
     assert await updates() == []
     cluster.world.kubeadm_flags = FLAGS[:1]
-    assert await updates() == [UpdateKubeadmConfig(flags=FLAGS[1:])]
+    assert await updates() == [SyncKubeadmConfig(flags=FLAGS[1:])]
 
 
 @pytest.mark.parametrize(
@@ -115,10 +117,10 @@ async def test_node_is_uncordoned_when_its_step_runs_out_of_retries() -> None:
     cluster = SimCluster(kubeadm=True, elections=None, workers=2)
 
     def time_out(world: World) -> None:
-        world.on("before", "kubeadm-upgrade", "cp-3 apply 1.37.0", time_out)
+        world.on("before", "kubeadm-upgrade", "cp-3 node 1.37.0", time_out)
         raise Temporary("kubeadm timed out.", delay=1.0)
 
-    cluster.world.on("before", "kubeadm-upgrade", "cp-3 apply 1.37.0", time_out)
+    cluster.world.on("before", "kubeadm-upgrade", "cp-3 node 1.37.0", time_out)
     result = await run_plan(cluster, build_plan(cluster, replace(FULL_UPGRADE, etcd="")))
     assert (result.outcome, "kubeadm timed out" in result.why) == ("failed", True), result.why
     assert not any(node.unschedulable for node in cluster.state().nodes)

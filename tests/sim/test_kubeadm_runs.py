@@ -41,7 +41,7 @@ async def test_kubeadm_cluster_is_upgraded_with_safe_static_pod_restarts() -> No
     assert [a.node for a in kubelets][:3] == ["cp-1", "cp-3", "cp-2"], (
         "the last etcd member should be first, and the etcd leader last"
     )
-    assert [a.kubeadm for a in kubelets] == ["apply", *["node"] * 5]
+    assert [a.kubeadm for a in kubelets] == ["node"] * 6
     assert kubelets[0].restarts[:2] == ("etcd", "kube-apiserver")
     assert kubelets[-1].restarts == ()
     result = await run_plan(cluster, plan)
@@ -161,8 +161,7 @@ def test_node_is_uncordoned_when_kubeadm_upgrade_fails(node: str) -> None:
         def reject(world: World) -> None:
             raise StepFailed("kubeadm upgrade did not succeed.")
 
-        part = "apply" if node == "cp-3" else "node"
-        cluster.world.on("before", "kubeadm-upgrade", f"{node} {part} 1.37.0", reject)
+        cluster.world.on("before", "kubeadm-upgrade", f"{node} node 1.37.0", reject)
         plan = build_plan(cluster, replace(FULL_UPGRADE, etcd=""))
         assert (await run_plan(cluster, plan)).outcome == "failed"
         assert not any(n.unschedulable for n in cluster.state().nodes)
@@ -495,7 +494,7 @@ async def test_control_plane_node_is_uncordoned_when_quorum_prevents_its_restart
         world.excused.add("cp-2")
         world.power_off("cp-2")
 
-    cluster.world.on("after", "kubeadm-upgrade", "cp-3 apply 1.37.0", fail_host)
+    cluster.world.on("after", "kubeadm-upgrade", "cp-3 node 1.37.0", fail_host)
     plan = build_plan(cluster, Target(kubernetes="1.37.0"))
     result = await run_plan(cluster, plan)
     assert (result.outcome, cluster.world.violations) == ("failed", []), result.why
@@ -663,7 +662,7 @@ async def test_control_plane_is_uncordoned_when_an_image_cannot_be_staged_again(
         world.lost_images.add(("cp-3", "kube-scheduler", "1.37.0"))
         world.bad_checksums.add(("kube-scheduler", "1.37.0"))
 
-    cluster.world.on("after", "kubeadm-upgrade", "cp-3 apply 1.37.0", remove_image)
+    cluster.world.on("after", "kubeadm-upgrade", "cp-3 node 1.37.0", remove_image)
     result = await run_plan(cluster, build_plan(cluster, Target(kubernetes="1.37.0")))
     assert (result.outcome, "kube-scheduler 1.37.0" in result.why) == ("failed", True), result.why
     assert not any(n.unschedulable for n in cluster.state().nodes)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.core.model.actions import UpgradeAddOns, UpgradeNode
+from pawl.core.model.actions import SyncKubeadmConfig, UpgradeAddOns
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.add_ons import KUBE_PROXY, release_of
 from pawl.core.model.plan import Target
@@ -34,10 +34,8 @@ def test_old_cluster_is_upgraded(source: str, target: str, kubeadm_runs: list[st
     async def scenario() -> None:
         cluster = old_cluster(source)
         plan = build_plan(cluster, Target(kubernetes=target), releases=RELEASES)
-        node_upgrades = [s.action for s in plan.steps if isinstance(s.action, UpgradeNode)]
-        assert [
-            upgrade.target for upgrade in node_upgrades if upgrade.kubeadm == "apply"
-        ] == kubeadm_runs
+        updates = [s.action for s in plan.steps if isinstance(s.action, SyncKubeadmConfig)]
+        assert [update.target for update in updates if update.host] == kubeadm_runs
         result = await run_plan(cluster, plan)
         assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         assert versions(cluster)["kubelet"] == versions(cluster)["kube-apiserver"] == {target}

@@ -164,7 +164,7 @@ class SimCluster:
         """
         stacked = stacked or kubeadm
         self._kubeadm = kubeadm
-        self.world = World(kubeadm_config=kubernetes, created_at=created_at)
+        self.world = World(kubeadm_config=kubernetes if kubeadm else "", created_at=created_at)
         self.journal = MemoryJournal()
         self.lock = SimLock()
         world = self.world

@@ -48,6 +48,8 @@ def simulate_cluster(
     cluster.config = replace(config, policy=replace(config.policy, approvals=()))
     world = cluster.world
     world.uid = state.uid
+    if state.kubeadm:
+        world.kubeadm_config, world.kubeadm_settings = state.kubeadm.version, state.kubeadm
     world.has_balancer = config.load_balancer is not None and bool(state.balancer)
     for row in binaries:
         if row.released:

@@ -11,7 +11,7 @@ from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, at_release
 from pawl.core.model.facts.certificates import YEAR
 from pawl.core.model.facts.cluster import FileChecksums
 from pawl.core.model.facts.etcd_settings import EtcdSettings
-from pawl.core.model.facts.images import short_name
+from pawl.core.model.facts.images import short_name, version_of
 from pawl.core.model.packages import Capability
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import KUBEADM_COREDNS
@@ -188,11 +188,17 @@ def _start_rollout(world: World, part: KubeadmPart, version: str) -> bool:
     The pods on all control plane nodes are replaced at once.
     """
     found = next((a for w, a in world.add_ons.items() if KUBEADM_ADD_ONS.get(w) == part), None)
-    if found is None:
+    if found is None or part in world.kubeadm_settings.disabled_add_ons:
         return False
-    release = version if part == "kube-proxy" else coredns_of(version)
+    if part == "kube-proxy":
+        release = world.kubeadm_config  # kubeadm ignores its own version (observed with 1.34.3).
+    else:
+        release = world.kubeadm_settings.coredns or coredns_of(version)
+    images = at_release(found.images, release)
+    if not version_of(images[0][1]):
+        images = ((part, f"registry.k8s.io/{part}:v{release}"),)
     workers = sum("control-plane" not in world.hosts[n.host].roles for n in world.nodes.values())
-    return found.roll(at_release(found.images, release), world.now, 1 + workers)
+    return found.roll(images, world.now, 1 + workers)
 
 
 class SimKubeadm(SimPort):
@@ -201,14 +207,18 @@ class SimKubeadm(SimPort):
         self._hosts = hosts
 
     async def upgrade(self, host: str, part: KubeadmPart, release: HostRelease, epoch: int) -> None:
-        world, _ = await self._hosts.guarded(host, epoch)
+        world, found = await self._hosts.guarded(host, epoch)
+        if found.staged.get("kubelet", {}).get(release.version) != release.files:
+            raise StepFailed(f"kubeadm {release.version} is not staged on {host}.")
         target = f"{host} {part} {release.version}"
         world.trigger("before", "kubeadm-upgrade", target)
         await self._process.spend(10.0)
         world.api()
         behind = Minor.parse(release.version) - Minor.parse(world.kubeadm_config)
-        if part in ("apply", "node") and behind > 1:
+        if behind > 1:
             raise StepFailed(f"kubeadm {release.version} supports no {world.kubeadm_config}.")
+        if part == "apply":
+            world.kubeadm_config = release.version
         if _start_rollout(world, part, release.version) or target not in world.configured:
             world.configured.add(target)
             world.changed("kubeadm-upgrade", target)

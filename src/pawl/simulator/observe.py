@@ -63,6 +63,7 @@ def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> C
     unread += [Unread(source=s, why="no answer") for s in sorted(world.silent)]
     if world.has_balancer and not world.balancer_up:
         unread.append(Unread(source="load balancer", why="no answer from its runtime socket"))
+    has_kubeadm = world.kubeadm_config and "nodes" not in world.silent
     return ClusterState(
         cluster=world.cluster,
         uid=world.uid,
@@ -91,6 +92,7 @@ def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> C
         else tuple(g.describe(world) for g in world.groups.values()),
         progress=world.lease.progress if world.lease else (),
         add_ons=tuple(map(world.observe_add_on, world.add_ons.values())),
+        kubeadm=world.observe_kubeadm() if has_kubeadm else None,
         unread=tuple(unread),
     )
 

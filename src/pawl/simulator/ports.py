@@ -101,6 +101,7 @@ class SimObserver(SimPort):
             hosts=tuple(with_cached_fields(h) if h.name in refreshed else h for h in fresh.hosts),
             budgets=state.budgets,
             add_ons=state.add_ons,
+            kubeadm=state.kubeadm,
             workloads=state.workloads,
             controllers=tuple(
                 c if c.host in refreshed else previous_controllers.get((c.component, c.host), c)

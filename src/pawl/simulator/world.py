@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import flags
-from pawl.core.model.facts.cluster import FileChecksums, Host
+from pawl.core.model.facts.cluster import FileChecksums, Host, KubeadmState
 from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.version import Minor
@@ -154,7 +154,9 @@ class World:
     kubeadm_etcd: str = "{}"
     """The `etcd` section of kubeadm-config, as YAML."""
     kubeadm_config: str = "1.36.0"
-    """The `kubernetesVersion` in kubeadm-config."""
+    """The `kubernetesVersion` in kubeadm-config, or "" without kubeadm."""
+    kubeadm_settings: KubeadmState = field(default_factory=KubeadmState)
+    """The add-on settings in kubeadm-config."""
     kubeadm_flags: tuple[str, ...] = ()
     """The `apiServer.extraArgs` in kubeadm-config."""
     unpullable_images: frozenset[str] = frozenset()
@@ -412,6 +414,9 @@ class World:
         hosts = (self.hosts.get(node.host) for node in self.nodes.values())
         dead = sum(h is not None and not h.up and not h.rebooting for h in hosts)
         return add_on.observe(self.now, len(self.nodes), dead)
+
+    def observe_kubeadm(self) -> KubeadmState:
+        return replace(self.kubeadm_settings, version=self.kubeadm_config)
 
     def power_off(self, name: str) -> None:
         host = self.hosts[name]

@@ -172,7 +172,7 @@ def faults(world: World, effect: Effect, node: str) -> Iterator[Fault]:
     sources += ["kube-proxy pods"] * (name == "replace-proxies")
     sources += ["machines"] * (name in ("stop-member", "remove-from-balancer"))
     if name in ("kubeadm-upgrade", "install-add-on"):
-        sources.append("nodes" if node else "add-on")
+        sources.append("nodes" if node or " apply " in effect.target else "add-on")
     yield from (("unreadable", source) for source in sources)
     # An empty list of pods or volumes is a valid answer.
     yield from (("empty", source) for source in sources if source in FIELDS)

@@ -12,7 +12,6 @@ from pawl.core.engine.dependencies import with_dependencies
 from pawl.core.model.actions import (
     BackupEtcd,
     NodeAction,
-    UpgradeAddOns,
     UpgradeControlPlaneNode,
     UpgradeEtcdMember,
     UpgradeNode,
@@ -259,9 +258,6 @@ def _current_releases(
     for action in (s.action for s in plan.steps):
         if isinstance(action, UpgradeControlPlaneNode):
             components |= {(action.host, c) for c in action.restarts}
-        elif isinstance(action, UpgradeAddOns):
-            # kubeadm is installed together with the kubelet.
-            components.add((action.host, "kubelet"))
     if any(isinstance(s.action, BackupEtcd) for s in plan.steps):
         components |= {(m.host, "etcd") for m in state.members}
     return _running_releases(state, components)

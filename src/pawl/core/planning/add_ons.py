@@ -13,22 +13,31 @@ from itertools import pairwise
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from pawl.core.model.actions import InstallAddOn, SetAddOnImages, Soak, UpgradeAddOns
+from pawl.core.model.actions import (
+    InstallAddOn,
+    SetAddOnImages,
+    Soak,
+    SyncKubeadmConfig,
+    UpgradeAddOns,
+)
 from pawl.core.model.actions.add_ons import ProxyLimits
 from pawl.core.model.facts.add_ons import (
     KUBE_PROXY,
     KUBEADM_ADD_ONS,
+    differs_from_kubeadm,
     name_of,
     release_of,
     workers,
     workloads_of,
 )
-from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL
+from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState
 from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.add_ons import AddOnConfig, with_version
+from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import resolve_node_count
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning.draft import Draft
+from pawl.core.planning.kubeadm import kubeadm_host
 from pawl.core.preflight import coredns
 from pawl.core.preflight.add_ons import Schedule
 from pawl.core.release_data.add_on_path import When
@@ -36,35 +45,62 @@ from pawl.core.release_data.add_on_path import When
 _ROLLING_UPDATE_RISK = "A rolling update replaces the add-on's pods on all nodes."
 
 
-def plan_kubeadm_add_ons(draft: Draft, target: Version, *, nodes_change: bool) -> None:
-    """Add the step in which kubeadm upgrades kube-proxy and CoreDNS.
+def kept_add_ons(state: ClusterState, config: Config, target: Version) -> dict[str, str]:
+    """Return the reason why kubeadm does not upgrade kube-proxy or CoreDNS, by workload."""
+    configured = workloads_of(config.add_ons, state)
+    reasons = {}
+    for workload, name in KUBEADM_ADD_ONS.items():
+        add_on = state.add_on(workload)
+        if add_on is None:
+            continue
+        if workload in configured:
+            reasons[workload] = "has its own version in pawl.yaml"
+        elif add_on.externally_managed:
+            reasons[workload] = "is managed by another tool"
+        elif state.kubeadm and name in state.kubeadm.disabled_add_ons:
+            reasons[workload] = "is disabled in kubeadm-config"
+        elif not kubeadm_host(state):
+            reasons[workload] = "needs kubeadm, and pawl has no SSH access to the control plane"
+        elif name == "coredns" and (why := coredns.migration_obstacle(state, target.minor_line)):
+            reasons[workload] = why
+    return reasons
 
-    The step is needed if nodes are upgraded to `target` or if kube-proxy is older than `target`.
+
+def plan_kubeadm_add_ons(draft: Draft, target: Version) -> None:
+    """Add the step in which kubeadm upgrades kube-proxy and CoreDNS, if they differ from `target`.
+
     kubeadm calls the API through the load balancer, so the step follows the last API server.
     """
-    configured = workloads_of(draft.config.add_ons, draft.state)
-    earlier_images = [s.action.old for s in draft.steps if isinstance(s.action, UpgradeAddOns)]
-    old = {
-        a.workload: a.images
-        or earlier_images[0][a.workload]  # An earlier hop's images are unknown.
-        for a in draft.state.add_ons
-        if a.workload in KUBEADM_ADD_ONS
-        and a.workload not in configured
-        and not a.externally_managed
-    }
-    if coredns.migration_obstacle(draft.state, target.minor_line):
-        old.pop(coredns.WORKLOAD, None)
-    proxy = release_of(draft.state.add_on(KUBE_PROXY)) if KUBE_PROXY in old else ""
-    if old and (nodes_change or (proxy and Version.parse(proxy) < target)):
-        host = min(a.host for a in draft.state.api_servers)
-        draft.add(
-            f"add-ons/{target}/kubeadm",
-            UpgradeAddOns(host=host, target=str(target), old=old, limits=_limits(draft, old)),
-            why=f"Upgrades {' and '.join(map(name_of, old))} with kubeadm, now that all API "
-            "servers are upgraded.",
-            risk="Rolling updates replace the add-ons' pods on all nodes.",
-            disruption=_disruption(draft, old),
-        )
+    state = draft.state
+    if state.kubeadm_version != str(target):
+        return  # kubeadm would install the kube-proxy of that other version.
+    kept = kept_add_ons(state, draft.config, target)
+    managed = [a for a in state.add_ons if a.workload in KUBEADM_ADD_ONS and a.workload not in kept]
+    actions = [step.action for step in draft.steps]
+    # Any kubeadm release can ship a newer CoreDNS than pawl's table lists for its minor version.
+    is_new_release = any(
+        isinstance(a, SyncKubeadmConfig) and a.host and a.target == str(target) for a in actions
+    )
+    if not any(
+        is_new_release
+        or (a.rolling and a.outdated)
+        or differs_from_kubeadm(a, state.kubeadm, target)
+        for a in managed
+    ):
+        return
+    # The images that an earlier hop installs are unknown.
+    earlier = {w: i for a in actions if isinstance(a, UpgradeAddOns) for w, i in a.old.items()}
+    old = {a.workload: a.images or earlier[a.workload] for a in managed}
+    draft.add(
+        f"add-ons/{target}/kubeadm",
+        UpgradeAddOns(
+            host=kubeadm_host(state), target=str(target), old=old, limits=_limits(draft, old)
+        ),
+        why=f"Upgrades {' and '.join(map(name_of, old))} with kubeadm, now that all API "
+        "servers are upgraded.",
+        risk="Rolling updates replace the add-ons' pods on all nodes.",
+        disruption=_disruption(draft, old),
+    )
 
 
 def _limits(draft: Draft, workloads: Collection[str]) -> ProxyLimits:

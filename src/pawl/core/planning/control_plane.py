@@ -48,7 +48,7 @@ from pawl.core.planning.control_plane_nodes import (
 from pawl.core.planning.control_plane_rollback import roll_back_control_plane
 from pawl.core.planning.draft import FINALIZE_APPROVAL, ROLLBACK_CAVEAT, STAGE_DESCRIPTION, Draft
 from pawl.core.planning.etcd import add_api_server_upgrade, transfer_leadership
-from pawl.core.planning.kubeadm import plan_config_update
+from pawl.core.planning.kubeadm import plan_kubeadm_config
 from pawl.core.planning.nodes import stage_nodes_early
 from pawl.core.preflight import canary, interrupted, renewal, skew
 from pawl.core.preflight.versions import mixed_direction_blocker, version_of
@@ -91,7 +91,7 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
     if _needs_canary(draft, target, versions):
         _plan_canary(draft, target)
     _upgrade_all(draft, target, emulate)
-    plan_config_update(draft, "control-plane")
+    plan_kubeadm_config(draft, None)
     _finalize(draft, target, old, vip_holders)
     running = [version_of(c.component, c, draft.state) for c in _controllers(draft)]
     _upgrade_controllers(draft, target)
@@ -341,6 +341,7 @@ def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: s
         )
     for server in emulating:
         if node := combined_restart_node(draft, server.host, target):
+            plan_kubeadm_config(draft, target, host=server.host)
             finalize_with_kubelet(draft, server, node, target)
             if etcd and server.host == draft.last_member:
                 draft.add(

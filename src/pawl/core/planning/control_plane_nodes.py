@@ -30,7 +30,7 @@ from pawl.core.model.settings.layout import CLOUD_CONTROLLER
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import maintenance
 from pawl.core.planning.draft import Draft
-from pawl.core.planning.nodes import disruption, kubeadm_subcommand
+from pawl.core.planning.nodes import disruption
 from pawl.core.preflight import skew
 from pawl.core.preflight.versions import version_of
 
@@ -89,7 +89,7 @@ def finalize_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: V
             source=str(version_of("kubelet", node, state) or ""),
             target=str(target),
             restarts=restarts,
-            kubeadm=kubeadm_subcommand(draft, node, target),
+            kubeadm="node" if draft.config.layout.supports.kubeadm_phases else "",
             maintenance=work,
             drain=draft.drains(node.name),
             changes=(

@@ -17,7 +17,7 @@ from pawl.core.model.version import Version
 from pawl.core.planning.api_server_stops import API_SERVER, disruption, in_upgrade_order
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.etcd import add_api_server_upgrade
-from pawl.core.planning.kubeadm import plan_config_revert
+from pawl.core.planning.kubeadm import plan_kubeadm_config
 from pawl.core.preflight import skew
 from pawl.core.preflight.versions import version_of
 
@@ -66,7 +66,7 @@ def revert_finalization(draft: Draft, to: Versions, release: Version) -> None:
     """
     base, old = f"control-plane/{release}", release.minor_line
     if not draft.state.groups:  # Otherwise, this step precedes the workers.
-        plan_config_revert(draft, release)
+        plan_kubeadm_config(draft, release)
     _roll_back_controllers(draft, draft.state, to)
     newer = {
         a.host: version

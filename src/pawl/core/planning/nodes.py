@@ -12,7 +12,6 @@ enabled, the last nodes also soak.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Literal
 
 from pawl.core.model.actions import (
     ReplaceMachine,
@@ -28,6 +27,7 @@ from pawl.core.model.plan import Phase
 from pawl.core.model.version import Version, keeps_newer_patch
 from pawl.core.planning import add_ons, api_server_stops, groups, maintenance
 from pawl.core.planning.draft import DRAIN_IMPACT, STAGE_DESCRIPTION, Draft
+from pawl.core.planning.kubeadm import plan_kubeadm_config
 from pawl.core.planning.rollout import roll_out, rollout_order
 from pawl.core.preflight import skew
 from pawl.core.preflight.versions import version_of
@@ -58,6 +58,7 @@ def plan_nodes(draft: Draft, target: Version) -> None:
     if draft.target.nodes:
         pools = [pool for pool in pools if _selected(draft, pool)]
     pools.sort(key=lambda p: (p != CONTROL_PLANE_POOL, p))
+    _kubeadm_config(draft, target)
     rolled_back, earlier = False, None
     for pool in pools:
         if newer := _too_new(draft, pool, target):
@@ -242,7 +243,7 @@ def _upgrade(draft: Draft, pool: str, node: Node, target: Version) -> None:
             source=_kubelet_version(node, draft),
             target=str(target),
             restarts=restarts,
-            kubeadm=kubeadm_subcommand(draft, node, target),
+            kubeadm="node" if draft.config.layout.supports.kubeadm_phases else "",
             maintenance=maintenance.for_node(draft, node),
             drain=draft.drains(node.name),
         ),
@@ -286,17 +287,15 @@ def disruption(draft: Draft, node: Node, restarts: tuple[str, ...]) -> str:
     return api_server_stops.with_api_server_impact(impact, host, draft.state, draft.config)
 
 
-def kubeadm_subcommand(draft: Draft, node: Node, target: Version) -> Literal["", "apply", "node"]:
-    """Return the `kubeadm upgrade` subcommand for a node: "apply" for the first control plane node,
-    and "node" for all others.
-
-    "apply" also writes the cluster's configuration. Return "" if kubeadm does not manage the
-    cluster.
-    """
-    if not draft.config.layout.supports.kubeadm_phases:
-        return ""
-    first = draft.state.pool_of(node) == CONTROL_PLANE_POOL
-    return "apply" if first and not _at_target(draft, CONTROL_PLANE_POOL, target) else "node"
+def _kubeadm_config(draft: Draft, target: Version) -> None:
+    """Add the step that updates kubeadm-config, from which kubeadm configures nodes and add-ons."""
+    state = draft.state
+    servers = [version_of("kube-apiserver", a, state) for a in state.api_servers]
+    is_newer = not state.kubeadm_version or Version.parse(state.kubeadm_version) > target
+    if is_newer and any(version and version > target for version in servers):
+        return  # The ConfigMap describes the control plane, which stays newer than these nodes.
+    todo = _nodes_to_upgrade(draft, CONTROL_PLANE_POOL, target)
+    plan_kubeadm_config(draft, target, "nodes", todo[0].host if todo else "")
 
 
 def _add_ons(draft: Draft, target: Version) -> tuple[str, ...]:
@@ -307,13 +306,8 @@ def _add_ons(draft: Draft, target: Version) -> tuple[str, ...]:
     kube-proxy rollout.
     """
     before = draft.frontier
-    upgraded = any(isinstance(s.action, UpgradeNode) and s.action.kubeadm for s in draft.steps)
-    pending = any(
-        _nodes_to_upgrade(draft, p, target)
-        for p in {draft.state.pool_of(n) for n in draft.state.nodes}
-    )
     if draft.config.layout.supports.bundled_add_ons:
-        add_ons.plan_kubeadm_add_ons(draft, target, nodes_change=upgraded or pending)
+        add_ons.plan_kubeadm_add_ons(draft, target)
     return before
 
 

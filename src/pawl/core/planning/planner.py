@@ -250,7 +250,7 @@ def _steps(draft: Draft) -> None:
         _kubernetes(draft, Version.parse(draft.target.kubernetes))
     plan_maintenance(draft)
     add_ons.plan_configured_add_ons(draft, "after")
-    kubeadm.plan_config_update(draft, "verify")
+    kubeadm.plan_kubeadm_config(draft, None, "verify")
     draft.add(
         "verify",
         VerifyUpgrade(),

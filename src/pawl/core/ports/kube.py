@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Protocol
 import msgspec
 
 from pawl.core.model.conditions import Verdict
-from pawl.core.model.facts.cluster import Taint
+from pawl.core.model.facts.cluster import KubeadmState, Taint
 
 if TYPE_CHECKING:
     from pawl.core.ports.watch import WatchEvent
@@ -144,6 +144,10 @@ class Kube(Protocol):
 
     async def kubeadm_config(self) -> str:
         """Return kubeadm's ClusterConfiguration as YAML, or "" if the cluster has none."""
+        ...
+
+    async def kubeadm_state(self) -> KubeadmState:
+        """Return the versions that kubeadm's ClusterConfiguration selects."""
         ...
 
     async def add_kubeadm_flags(self, flags: Sequence[str]) -> None:

@@ -11,14 +11,22 @@ from pawl.core.model.binaries import HostComponent
 from pawl.core.model.conditions import HOLDS, Verdict, Violated
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.events import ProxyRolloutStalled
-from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS, name_of, release_of
+from pawl.core.model.facts.add_ons import (
+    KUBE_PROXY,
+    KUBEADM_ADD_ONS,
+    differs_from_kubeadm,
+    name_of,
+    release_of,
+)
 from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.redaction import seal_command
 from pawl.core.model.settings.add_ons import HELM_RELEASE, AddOnConfig
 from pawl.core.model.similar_findings import describe_unread
+from pawl.core.model.version import Version
 from pawl.core.steps import component, proxy_rollout, staging
 from pawl.core.steps.executors import performs
+from pawl.core.steps.kubeadm import is_superseded
 from pawl.core.steps.pod_network import require_pod_network
 
 INSTANCE_POLL_SECONDS = 5.0
@@ -38,6 +46,15 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
     kubeadm, host, version = ctx.ports.kubeadm, action.host, action.target
     if kubeadm is None:
         raise StepFailed("`layout.kind` is no longer kubeadm. Create a new plan with `pawl plan`.")
+    config = await ctx.ports.kube.kubeadm_state()
+    if is_superseded(ctx, version, config):
+        return f"kubeadm-config already specifies Kubernetes {config.version}."
+    if config.version != version:
+        raise StepFailed(
+            f"kubeadm-config specifies {config.version or 'no version'} instead of {version}, so "
+            "kubeadm would install the wrong kube-proxy. Run `pawl runs abort`, then "
+            f"`pawl plan {ctx.plan.target.options}`."
+        )
     await staging.ensure_staged(ctx, HostComponent(host=host, component="kubelet", version=version))
     release = component.approved_release(ctx, host, "kubelet", version)
     found = [await ctx.ports.add_ons.read(w) for w in KUBEADM_ADD_ONS if w in action.old]
@@ -51,6 +68,14 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
     note = "".join(
         [await _wait_for_rollout(ctx, w, action.limits or {}) for w in reversed(managed)]
     )
+    for workload, name in managed.items():
+        add_on = await _read(ctx, workload)
+        if differs_from_kubeadm(add_on, config, Version.parse(version)):
+            raise StepFailed(
+                f"kubeadm {version} succeeded, but {name} runs "
+                f"{release_of(add_on) or 'an image without a version'}. Check whether another "
+                f"tool or an admission webhook changes {workload}, then run `pawl run`."
+            )
     if not managed:
         return "this cluster no longer has a kube-proxy or CoreDNS that kubeadm manages."
     await require_pod_network(ctx)

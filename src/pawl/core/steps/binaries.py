@@ -6,7 +6,7 @@ from functools import partial
 
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Context
-from pawl.core.model.actions import StageBinaries
+from pawl.core.model.actions import UpgradeAddOns
 from pawl.core.model.binaries import HostComponent, approved_checksums, contains_files
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.cluster import ClusterState, FileChecksums
@@ -77,7 +77,8 @@ async def all_mismatches(ctx: Context, state: ClusterState) -> list[str]:
     """
     last: dict[tuple[str, str], HostComponent] = {}
     for action in (s.action for s in ctx.plan.steps):
-        if not isinstance(action, StageBinaries) and not ctx.skips(action):
+        only_stages = action.NON_DISRUPTIVE or isinstance(action, UpgradeAddOns)
+        if not only_stages and not ctx.skips(action):
             last.update({(p.host, p.component): p for p in action.installs(ctx.state)})
     by_host: dict[str, list[HostComponent]] = {host.name: [] for host in state.hosts}
     for install in last.values():

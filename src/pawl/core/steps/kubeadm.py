@@ -1,26 +1,32 @@
-"""Pre-pull the container images that kubeadm requires, and keep the kubeadm-config ConfigMap in
-sync with the static pod manifests."""
+"""Pre-pull the container images that kubeadm requires, and update kubeadm's configuration."""
 
 from __future__ import annotations
 
 from collections import defaultdict
+from functools import partial
 
 import anyio
 
+from pawl.core.engine import gate
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Context
 from pawl.core.model.actions import (
-    RevertKubeadmConfig,
+    MigrateKubeletConfig,
     StageBinaries,
     StageImages,
-    UpdateKubeadmConfig,
+    SyncKubeadmConfig,
 )
 from pawl.core.model.binaries import HostComponent
 from pawl.core.model.errors import StepFailed, Unreachable
+from pawl.core.model.facts.cluster import KubeadmState
 from pawl.core.model.facts.images import short_name
 from pawl.core.model.plural import abbreviate, counted
-from pawl.core.steps import staging
+from pawl.core.model.version import Minor, Version
+from pawl.core.ports.hosts import Kubeadm, KubeadmPart
+from pawl.core.preflight.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
+from pawl.core.steps import component, staging
 from pawl.core.steps.executors import performs
+from pawl.core.steps.node_checks import is_registered
 
 PARALLEL_HOSTS = 8
 """The maximum number of hosts that pull images at the same time, to limit the load on the
@@ -35,9 +41,7 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
     Static pod images are named by the manifests, not by kubeadm: pawl keeps each manifest's
     registry, and installs the etcd release of the plan.
     """
-    kubeadm = ctx.ports.kubeadm
-    if kubeadm is None:
-        raise StepFailed("`layout.kind` is no longer kubeadm. Create a new plan with `pawl plan`.")
+    kubeadm = _require_kubeadm(ctx)
     static_pods: dict[str, list[HostComponent]] = defaultdict(list)
     for step in (s.action for s in ctx.plan.steps):
         if (
@@ -79,23 +83,87 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
     return f"the images for Kubernetes {action.target} are on {staged}.{note}"
 
 
-@performs(UpdateKubeadmConfig)
-async def update_kubeadm_config(action: UpdateKubeadmConfig, ctx: Context) -> str:
-    """Add the planned API server flags to the kubeadm-config ConfigMap. A flag is added only if
-    every API server's manifest already contains it."""
+@performs(SyncKubeadmConfig)
+async def sync_kubeadm_config(action: SyncKubeadmConfig, ctx: Context) -> str:
+    """Bring kubeadm's cluster-wide state to the planned release, and record pawl's flags."""
+    config = await ctx.ports.kube.kubeadm_state()
+    if not config.exists:
+        return "the cluster has no kubeadm-config."
+    flags = await _add_flags(ctx, action.flags) if action.flags else []
+    if not action.target or is_superseded(ctx, action.target, config):
+        result = f"now contains {', '.join(flags)}" if flags else "needs no change"
+        return f"kubeadm-config {result}."
+    target = Version.parse(action.target)
+    lower = bool(config.version) and Version.parse(config.version) > target
+    if action.host and not lower:
+        # kubeadm rejects a version that is more than one minor version behind its own
+        # (`NormalizeKubernetesVersion`). The target is not written yet, so that a new plan
+        # includes this step again if kubeadm fails.
+        previous = target.minor_line + -1
+        if not config.version or Minor.parse(config.version) < previous:
+            await _set_version(ctx, f"{previous}.0")
+        await staging.ensure_staged(ctx, *action.installs(ctx.state))
+        await run_upgrade(ctx, action.host, "apply", action.target)
+    await _set_version(ctx, action.target, lower=lower)
+    return f"kubeadm-config specifies Kubernetes {action.target}."
+
+
+@performs(MigrateKubeletConfig)
+async def migrate_kubelet_config(action: MigrateKubeletConfig, ctx: Context) -> str:
+    if not is_superseded(ctx, action.target, await ctx.ports.kube.kubeadm_state()):
+        await staging.ensure_staged(ctx, *action.installs(ctx.state))
+        await run_upgrade(ctx, action.host, "node", action.target)
+    return f"the kubelet configuration on {action.host} is up to date."
+
+
+def is_superseded(ctx: Context, version: str, config: KubeadmState) -> bool:
+    """Return whether kubeadm-config shows that a later hop of the plan has already run. A run that
+    has lost its journal must then not repeat the kubeadm commands of `version`."""
+    return any(
+        isinstance(step.action, SyncKubeadmConfig)
+        and step.action.host
+        and step.action.target == config.version
+        and Version.parse(config.version) > Version.parse(version)
+        for step in ctx.plan.steps
+    )
+
+
+async def run_upgrade(ctx: Context, host: str, part: KubeadmPart, version: str) -> None:
+    """Run the configuration phases of `kubeadm upgrade apply` or `kubeadm upgrade node` with the
+    kubeadm that is staged on the host. No manifest changes, so nothing restarts."""
+    kubeadm = _require_kubeadm(ctx)
+    release = component.approved_release(ctx, host, "kubelet", version)
+    # The plan also knows the node's name while the API is unavailable.
+    names = (name for name, (on, _, _) in ctx.plan.source.placement.items() if on == host)
+    node = ctx.step.action.node or next(names, host)
+    target, conditions = f"{host} {part} {version}", [partial(is_registered, ctx, node)]
+    async with gate.destructive(
+        ctx, "kubeadm-upgrade", target, conditions, on_host=False
+    ) as permit:
+        await kubeadm.upgrade(host, part, release, permit.epoch)
+    if has_obsolete_master_taint(ctx.state.node(node), version):
+        async with ctx.effect("remove-master-taint", node, on_host=False):
+            await ctx.ports.kube.untaint(node, MASTER_TAINT)
+
+
+def _require_kubeadm(ctx: Context) -> Kubeadm:
+    if ctx.ports.kubeadm is None:
+        raise StepFailed("`layout.kind` is no longer kubeadm. Create a new plan with `pawl plan`.")
+    return ctx.ports.kubeadm
+
+
+async def _set_version(ctx: Context, version: str, *, lower: bool = False) -> None:
+    async with ctx.effect("update-kubeadm-config", version, on_host=False):
+        await ctx.ports.kube.set_kubeadm_version(version, lower=lower)
+
+
+async def _add_flags(ctx: Context, planned: tuple[str, ...]) -> list[str]:
+    """Add the planned flags that every API server uses to kubeadm-config, and return them."""
     hosts = [server.host for server in ctx.state.api_servers]
     state = await ctx.observe(*hosts)
     in_use = [state.installed(host, "kube-apiserver").flags for host in hosts]
-    flags = [flag for flag in action.flags if in_use and all(flag in each for each in in_use)]
-    if not flags or not await ctx.ports.kube.kubeadm_config():
-        return "kubeadm-config needs no change."
-    async with ctx.effect("update-kubeadm-config", " ".join(flags), on_host=False):
-        await ctx.ports.kube.add_kubeadm_flags(flags)
-    return f"kubeadm-config now contains {', '.join(flags)}."
-
-
-@performs(RevertKubeadmConfig)
-async def revert_kubeadm_config(action: RevertKubeadmConfig, ctx: Context) -> str:
-    async with ctx.effect("update-kubeadm-config", action.version, on_host=False):
-        await ctx.ports.kube.set_kubeadm_version(action.version, lower=True)
-    return f"kubeadm-config specifies Kubernetes {action.version}."
+    flags = [flag for flag in planned if in_use and all(flag in each for each in in_use)]
+    if flags:
+        async with ctx.effect("update-kubeadm-config", " ".join(flags), on_host=False):
+            await ctx.ports.kube.add_kubeadm_flags(flags)
+    return flags

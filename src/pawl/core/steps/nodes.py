@@ -34,7 +34,6 @@ from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.plural import counted
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import KUBEADM_INSTANCE_CONFIG_SINCE
-from pawl.core.preflight.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
 from pawl.core.steps import component, hooks, host_restart, startup, static_pods
 from pawl.core.steps.applications import wait_for_applications
 from pawl.core.steps.cordons import (
@@ -44,7 +43,8 @@ from pawl.core.steps.cordons import (
     uncordon,
 )
 from pawl.core.steps.executors import performs
-from pawl.core.steps.node_checks import DRAINED, OUTDATED, is_drained, is_registered
+from pawl.core.steps.kubeadm import run_upgrade
+from pawl.core.steps.node_checks import DRAINED, OUTDATED, is_drained
 from pawl.core.steps.pod_network import require_pod_network
 from pawl.core.steps.reachability import wait_for_host
 from pawl.core.steps.service_load_balancers import exclude_node
@@ -195,30 +195,14 @@ async def return_to_service(ctx: Context, action: NodeAction) -> None:
 
 
 async def run_kubeadm(ctx: Context, host: str, action: UpgradeNode) -> None:
-    """Run kubeadm's configuration phases on the host.
-
-    No manifest changes, so nothing restarts. kubeadm rejects a `kubernetesVersion` that is more
-    than one minor version behind its own (`NormalizeKubernetesVersion`), and a plan does not run
-    kubeadm for every minor version. So kubeadm-config is updated first.
-    """
+    """Prepare the node's kubeadm configuration for the kubelet's next version."""
     kubeadm = ctx.ports.kubeadm
     source = Minor.parse(action.source or action.target)
     if kubeadm and Minor.parse(action.target) < KUBEADM_INSTANCE_CONFIG_SINCE <= source:
         async with ctx.effect("restore-cri-socket", host) as epoch:
             await kubeadm.restore_cri_socket(host, action.node, epoch)
-    if kubeadm is None or not action.kubeadm:
-        return
-    release = component.approved_release(ctx, host, "kubelet", action.target)
-    target = f"{host} {action.kubeadm} {action.target}"
-    registered = partial(is_registered, ctx, action.node)
-    async with gate.destructive(
-        ctx, "kubeadm-upgrade", target, [registered], on_host=False
-    ) as permit:
-        await ctx.ports.kube.set_kubeadm_version(action.target)
-        await kubeadm.upgrade(host, action.kubeadm, release, permit.epoch)
-    if has_obsolete_master_taint(ctx.state.node(action.node), action.target):
-        async with ctx.effect("remove-master-taint", action.node, on_host=False):
-            await ctx.ports.kube.untaint(action.node, MASTER_TAINT)
+    if action.kubeadm:
+        await run_upgrade(ctx, host, action.kubeadm, action.target)
 
 
 async def remove_upgrade_taint(ctx: Context, node: Node) -> bool:

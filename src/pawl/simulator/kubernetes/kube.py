@@ -9,7 +9,7 @@ import anyio
 from pawl.core.model.conditions import HOLDS, Verdict
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import markers
-from pawl.core.model.facts.cluster import Taint
+from pawl.core.model.facts.cluster import KubeadmState, Taint
 from pawl.core.model.facts.flags import with_defaults
 from pawl.core.model.version import Version
 from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
@@ -83,6 +83,9 @@ class SimKube(SimPort):
             f"apiServer: {{extraArgs: [{arguments}]}}\netcd: {world.kubeadm_etcd}\n"
         )
 
+    async def kubeadm_state(self) -> KubeadmState:
+        return (await self._call_api()).observe_kubeadm()
+
     async def add_kubeadm_flags(self, flags: Sequence[str]) -> None:
         world = await self._call_api()
         world.kubeadm_flags = with_defaults(world.kubeadm_flags, flags)
@@ -90,7 +93,7 @@ class SimKube(SimPort):
     async def set_kubeadm_version(self, version: str, *, lower: bool = False) -> None:
         world = await self._call_api()
         world.kubeadm_config = (min if lower else max)(
-            world.kubeadm_config, version, key=Version.parse
+            world.kubeadm_config or version, version, key=Version.parse
         )
 
     async def cordon(self, node: str, owner: str) -> bool:

@@ -18,7 +18,8 @@ PORTS = {
         kube.Kube,
         "evict restart delete_node",
         "watch pods_on write_record read_record kubeadm_config add_kubeadm_flags cordon uncordon "
-        "set_kubeadm_version set_scale_down taint untaint restart_denial lease_holders "
+        "kubeadm_state set_kubeadm_version "
+        "set_scale_down taint untaint restart_denial lease_holders "
         "set_load_balancer_exclusion test_images delete_image_tests "
         "replica_status cpu_utilization volumes_attached",
     ),

@@ -1,4 +1,4 @@
-"""Edit the ClusterConfiguration in the kubeadm-config ConfigMap.
+"""Read and edit the ClusterConfiguration in the kubeadm-config ConfigMap.
 
 The document is edited as a YAML node tree, so that every other value keeps its exact spelling.
 """
@@ -11,7 +11,8 @@ import yaml
 
 from pawl.core.adapters.yaml_file import check_nesting_depth
 from pawl.core.model.errors import StepFailed
-from pawl.core.model.facts.images import FROZEN_REGISTRY, REGISTRY
+from pawl.core.model.facts.cluster import KubeadmState
+from pawl.core.model.facts.images import FROZEN_REGISTRY, REGISTRY, version_of
 from pawl.core.model.version import Minor, Version, parse_reported_version
 from pawl.core.model.version_table import (
     KUBEADM_CONFIG_APIS_REMOVED,
@@ -30,6 +31,29 @@ _V1BETA4_FIELDS = (
     "proxy",
 )
 """The fields that v1beta3 lacks (https://kubernetes.io/docs/reference/config-api/)."""
+
+
+def parse_state(text: str) -> KubeadmState:
+    """Return the versions that a ClusterConfiguration selects. They are unknown if it is
+    invalid."""
+    if not text.strip():
+        return KubeadmState(exists=False)
+    try:
+        root = _parse(text)
+        version = _child(root, "kubernetesVersion", _string("")).value
+        tag = _child(_child(root, "dns", _mapping()), "imageTag", _string("")).value
+        disabled = []
+        for add_on, key in (("coredns", "dns"), ("kube-proxy", "proxy")):
+            section = _child(root, key, _mapping())
+            if _child(section, "disabled", _string("")).value.lower() == "true":
+                disabled.append(add_on)
+    except StepFailed:
+        return KubeadmState()
+    return KubeadmState(
+        version=parse_reported_version(version) or "",
+        coredns=version_of(f"coredns:{tag}") if tag else None,
+        disabled_add_ons=tuple(disabled),
+    )
 
 
 def with_api_server_flags(text: str, flags: Iterable[str]) -> str:

@@ -9,7 +9,12 @@ from typing import Any
 
 from pawl.core.adapters.kube import image_test
 from pawl.core.adapters.kube.client import KubeClient, KubeDenied, KubeRefused
-from pawl.core.adapters.kube.kubeadm_config import for_rollback, for_version, with_api_server_flags
+from pawl.core.adapters.kube.kubeadm_config import (
+    for_rollback,
+    for_version,
+    parse_state,
+    with_api_server_flags,
+)
 from pawl.core.adapters.kube.objects import Attachment, IgnoredResponse, LeaseObject, PodMetrics
 from pawl.core.adapters.kube.paths import namespaced_path, object_path, segment
 from pawl.core.adapters.kube.pods import CORDONED_BY, pod_of
@@ -18,7 +23,7 @@ from pawl.core.adapters.kube.watch import LAST_WAIT, OnChange, watch
 from pawl.core.model.conditions import Verdict
 from pawl.core.model.errors import Temporary, Unreachable
 from pawl.core.model.facts import markers
-from pawl.core.model.facts.cluster import Taint
+from pawl.core.model.facts.cluster import KubeadmState, Taint
 from pawl.core.model.kube.api_objects import ConfigMapPart, ControllerPart, NodePart
 from pawl.core.model.kube.api_pods import MovingPod
 from pawl.core.model.kube.kinds import PATHS
@@ -221,6 +226,9 @@ class ApiKube:
     async def kubeadm_config(self) -> str:
         current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
         return (current.data or {}).get(CLUSTER_CONFIGURATION_KEY, "")
+
+    async def kubeadm_state(self) -> KubeadmState:
+        return parse_state(await self.kubeadm_config())
 
     async def set_kubeadm_version(self, version: str, *, lower: bool = False) -> None:
         current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()

@@ -30,6 +30,7 @@ from pawl.core.adapters.kube.apiserver import (
 from pawl.core.adapters.kube.applications import read_unavailable_apis
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.lease import ApiLease
+from pawl.core.adapters.kube.port import ApiKube
 from pawl.core.adapters.kube.reader import KubeFacts, KubeReader
 from pawl.core.adapters.observer import without_ssh
 from pawl.core.adapters.observer.controllers import controllers_of, leaders_in
@@ -42,6 +43,7 @@ from pawl.core.model.facts.cluster import (
     ClusterState,
     EtcdMember,
     Host,
+    KubeadmState,
     Node,
     Unread,
 )
@@ -162,6 +164,7 @@ class LiveObserver:
             budgets=kube.budgets,
             workloads=kube.workloads,
             add_ons=(*kube.add_ons, *unit_add_ons(hosts)),
+            kubeadm=await self._read_kubeadm() if kube.nodes else None,
             unread=(*failures, *etcd_unread, *kube.unread, *unlisted),
         )
 
@@ -226,6 +229,14 @@ class LiveObserver:
                 *kube_unread,
             ),
         )
+
+    async def _read_kubeadm(self) -> KubeadmState | None:
+        """Read kubeadm-config. An error is not recorded, because the cluster's health does not
+        depend on it, and the planner treats an unknown version as different from any target."""
+        if not self._config.layout.supports.kubeadm_phases:
+            return None
+        read = ApiKube(self._client).kubeadm_state()
+        return await self._read_source("kubeadm-config", read, None, [])
 
     async def _read_groups(self, failures: list[Unread]) -> tuple[Group, ...]:
         groups, unread = await self._inventory.refresh()  # Each driver has its own timeouts.

@@ -39,7 +39,7 @@ from pawl.core.model.actions.etcd_cluster import (
 )
 from pawl.core.model.actions.etcd_member import UpgradeEtcdMember
 from pawl.core.model.actions.groups import PublishTemplate, ReplaceMachine, VerifyGroup
-from pawl.core.model.actions.kubeadm import RevertKubeadmConfig, StageImages, UpdateKubeadmConfig
+from pawl.core.model.actions.kubeadm import MigrateKubeletConfig, StageImages, SyncKubeadmConfig
 from pawl.core.model.actions.nodes import (
     MaintainNode,
     UntaintNodes,
@@ -55,9 +55,9 @@ AnyAction = (
     Preflight
     | StageBinaries
     | StageImages
-    | UpdateKubeadmConfig
+    | SyncKubeadmConfig
     | CheckRollbackReadiness
-    | RevertKubeadmConfig
+    | MigrateKubeletConfig
     | BackupEtcd
     | MoveEtcdLeader
     | UpgradeEtcdMember

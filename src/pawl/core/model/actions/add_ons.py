@@ -8,7 +8,8 @@ from typing import Annotated, Literal
 from msgspec import UNSET, Meta, UnsetType, field
 from msgspec.structs import replace
 
-from pawl.core.model.actions.action import Action
+from pawl.core.model.actions.action import Action, host_components
+from pawl.core.model.binaries import HostComponent
 from pawl.core.model.facts import add_ons
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.workloads import AddOn, Images
@@ -61,6 +62,10 @@ class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
             new = add_ons.as_kubeadm_names(new, self.target)
             state = add_ons.with_add_on(state, AddOn(workload=workload, images=new))
         return state
+
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
+        """Return the kubelet's release, which contains kubeadm."""
+        return host_components(self.host, self.target, "kubelet")
 
     def changed(self, state: ClusterState) -> dict[str, Images]:
         """Return the previous container images of each add-on workload whose images have changed

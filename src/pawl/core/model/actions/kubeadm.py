@@ -1,10 +1,14 @@
-"""Steps that do the work of `kubeadm upgrade` phases that pawl does not run: pulling images and
-updating kubeadm-config."""
+"""Actions for kubeadm clusters: pulling images and updating kubeadm's configuration."""
 
 from __future__ import annotations
 
-from pawl.core.model.actions.action import Action
-from pawl.core.model.names import LongFlag, Name, VersionText
+from msgspec.structs import replace
+
+from pawl.core.model.actions.action import Action, host_components
+from pawl.core.model.binaries import HostComponent
+from pawl.core.model.facts.cluster import ClusterState, KubeadmState
+from pawl.core.model.names import LongFlag, Name, OptionalName, OptionalVersion, VersionText
+from pawl.core.model.version import has_reached
 
 
 class StageImages(Action, frozen=True, kw_only=True, tag="stage-images"):
@@ -24,23 +28,49 @@ class StageImages(Action, frozen=True, kw_only=True, tag="stage-images"):
     hosts: dict[Name, tuple[Name, ...]]
 
 
-class UpdateKubeadmConfig(Action, frozen=True, kw_only=True, tag="update-kubeadm-config"):
-    """Add API server flags that pawl has set to `apiServer.extraArgs` in kubeadm-config.
+class SyncKubeadmConfig(Action, frozen=True, kw_only=True, tag="sync-kubeadm-config"):
+    """Bring kubeadm's cluster-wide state to a newer or older release. Other settings are kept.
 
-    A rollback keeps these flags in the manifests, so it also keeps them in the ConfigMap.
+    Attributes:
+        source: The version in kubeadm-config at planning time, or "" if it is unknown.
+        target: The release, or "" to keep the version.
+        host: The control plane host on which the kubeadm of a newer release migrates its ConfigMaps
+            and RBAC rules. If it is "", the step only edits kubeadm-config through the API.
+        flags: The API server flags that pawl has set, and adds to `apiServer.extraArgs`.
     """
 
-    SECONDS = 0.5
+    SECONDS = 2.0
+    NON_DISRUPTIVE = True
+    ENDS_WITH_CHECKS = True  # kubeadm writes the version before its last phase.
+
+    source: OptionalVersion = ""
+    target: OptionalVersion = ""
+    host: OptionalName = ""
+    flags: tuple[LongFlag, ...] = ()
+
+    def is_complete(self, state: ClusterState) -> bool | None:
+        if self.flags or not self.source:
+            return None
+        return has_reached(state.kubeadm_version or None, self.source, self.target)
+
+    def after(self, state: ClusterState) -> ClusterState:
+        if not self.target:
+            return state
+        return replace(state, kubeadm=replace(state.kubeadm or KubeadmState(), version=self.target))
+
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
+        """Return the kubelet's release, which contains kubeadm."""
+        return host_components(self.host, self.target, "kubelet") if self.host else ()
+
+
+class MigrateKubeletConfig(Action, frozen=True, kw_only=True, tag="migrate-kubelet-config"):
+    """Run `kubeadm upgrade node` for a kubelet that was upgraded without it. Nothing restarts."""
+
+    SECONDS = 3.0
     NON_DISRUPTIVE = True
 
-    flags: tuple[LongFlag, ...]
+    host: Name
+    target: VersionText
 
-
-class RevertKubeadmConfig(Action, frozen=True, kw_only=True, tag="revert-kubeadm-config"):
-    """Return kubeadm-config to an older Kubernetes version, and to a format that its kubeadm can
-    read. Other changes since the upgrade are kept."""
-
-    SECONDS = 0.5
-    NON_DISRUPTIVE = True
-
-    version: VersionText
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
+        return host_components(self.host, self.target, "kubelet")

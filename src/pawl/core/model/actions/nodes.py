@@ -47,8 +47,8 @@ class UpgradeNode(ComponentAction, frozen=True, kw_only=True, tag="upgrade-node"
         drain: Whether the pods are evicted. If not, the node is only cordoned.
         restarts: The static pods that the new kubelet restarts. On a control plane node, the API
             server first leaves the load balancer and etcd leadership is moved.
-        kubeadm: The configuration that the target's kubeadm writes first: "apply" for the cluster's
-            and this node's, "node" for this node's only, or "" without kubeadm.
+        kubeadm: The `kubeadm upgrade` subcommand that first updates the node's configuration, or ""
+            if kubeadm does not run.
         maintenance: The other work in the same drain. It precedes the kubelet upgrade, because the
             new kubelet may depend on it.
     """
@@ -63,7 +63,7 @@ class UpgradeNode(ComponentAction, frozen=True, kw_only=True, tag="upgrade-node"
     target: VersionText
     drain: bool = True
     restarts: tuple[Name, ...] = ()
-    kubeadm: Literal["", "apply", "node"] = ""
+    kubeadm: Literal["", "node"] = ""
     maintenance: Maintenance = NO_MAINTENANCE
 
     @property

@@ -8,7 +8,7 @@ from typing import Literal
 from msgspec.structs import replace
 
 from pawl.core.model.facts import edits
-from pawl.core.model.facts.cluster import ClusterState, Host
+from pawl.core.model.facts.cluster import ClusterState, Host, KubeadmState
 from pawl.core.model.facts.images import (
     FROZEN_REGISTRY,
     REGISTRY,
@@ -22,7 +22,7 @@ from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import CLOUD_CONTROLLER
 from pawl.core.model.version import Version
-from pawl.core.model.version_table import KUBEADM_NEW_REGISTRY_SINCE
+from pawl.core.model.version_table import KUBEADM_COREDNS, KUBEADM_NEW_REGISTRY_SINCE
 
 KubeadmName = Literal["kube-proxy", "coredns"]
 KUBE_PROXY = "kube-system/DaemonSet/kube-proxy"
@@ -58,6 +58,20 @@ def release_of(add_on: AddOn | None) -> str:
     if add_on and add_on.helm:
         return add_on.helm.version
     return version_of(add_on.images[0][1]) if add_on and add_on.images else ""
+
+
+def differs_from_kubeadm(add_on: AddOn, config: KubeadmState | None, release: Version) -> bool:
+    """Return whether kube-proxy does not run a Kubernetes release, or CoreDNS is older than the
+    version that the release's kubeadm installs."""
+    running = release_of(add_on)
+    if add_on.workload == KUBE_PROXY:
+        return not running or Version.parse(running) != release
+    expected = KUBEADM_COREDNS.get(release.minor_line)
+    if config and config.coredns is not None:
+        expected = config.coredns
+    if not running or not expected:
+        return False
+    return Version.parse(running) < Version.parse(expected)
 
 
 def at_release(images: Images, release: str) -> Images:

@@ -416,12 +416,29 @@ class Host(Fact, frozen=True, kw_only=True):
         return next(found, Installed(component=component))
 
 
+class KubeadmState(Fact, frozen=True, kw_only=True):
+    """The settings in the kubeadm-config ConfigMap that select the versions that kubeadm installs.
+
+    Attributes:
+        exists: Whether the cluster has a ClusterConfiguration.
+        version: Its `kubernetesVersion`, or "" if that is not a version.
+        coredns: The version in `dns.imageTag`; "" for any other tag, and None if it is not set.
+        disabled_add_ons: The add-ons that kubeadm skips: "coredns" or "kube-proxy".
+    """
+
+    exists: bool = True
+    version: str = ""
+    coredns: str | None = None
+    disabled_add_ons: tuple[str, ...] = ()
+
+
 class ClusterState(Fact, frozen=True, kw_only=True):
     """The result of one observation of the cluster.
 
     `complete` is false if any source could not be read. `unmanaged_nodes` lists the Windows and
     virtual nodes, which do not appear in any other field. Without `etcd_access`, pawl has no etcd
     credentials, and `members` is empty. `uid` is the last known UID of the kube-system namespace.
+    `kubeadm` is None if kubeadm does not manage the cluster or its ConfigMap could not be read.
     """
 
     cluster: str
@@ -441,11 +458,17 @@ class ClusterState(Fact, frozen=True, kw_only=True):
     budgets: tuple[DisruptionBudget, ...] = ()
     workloads: tuple[Workload, ...] = ()
     add_ons: tuple[AddOn, ...] = ()
+    kubeadm: KubeadmState | None = None
     unread: tuple[Unread, ...] = ()
 
     @property
     def complete(self) -> bool:
         return not self.unread
+
+    @property
+    def kubeadm_version(self) -> str:
+        """Return the Kubernetes version in kubeadm-config, or "" if it is unknown."""
+        return self.kubeadm.version if self.kubeadm else ""
 
     @property
     def node_index(self) -> Indexed[Node]:

@@ -18,7 +18,6 @@ from pawl.core.model.actions import (
     InstallAddOn,
     PublishTemplate,
     ReplaceMachine,
-    UpdateKubeadmConfig,
     UpgradeController,
 )
 from pawl.core.model.facts.cluster import ClusterState
@@ -288,7 +287,7 @@ def _parts(plan: Plan) -> Iterator[tuple[str, list[Step]]]:
     for before, step in zip(("", *(s.id for s in plan.steps)), plan.steps, strict=False):
         phase, hop = [*step.id.split("/"), ""][:2]
         begins = ("nodes" if phase == "add-ons" else phase, hop)  # kube-proxy belongs to the nodes.
-        if not parts or (begins != name and not isinstance(step.action, UpdateKubeadmConfig)):
+        if not parts or (begins != name and phase != "kubeadm-config"):
             parts.append((before, []))
             name = begins
         parts[-1][1].append(step)

@@ -58,7 +58,7 @@ from pawl.core.planning.backups import back_up
 from pawl.core.planning.control_plane_rollback import revert_finalization, roll_back_control_plane
 from pawl.core.planning.downtime import announce_downtime
 from pawl.core.planning.draft import Draft
-from pawl.core.planning.kubeadm import plan_config_revert
+from pawl.core.planning.kubeadm import plan_kubeadm_config
 from pawl.core.planning.kubespray import uses_kubespray, version_prefix, with_inventory
 from pawl.core.planning.maintenance import used_hooks
 from pawl.core.planning.maintenance_steps import roll_back_containerd
@@ -239,7 +239,7 @@ def _plan(
     if actions:
         _uncordon_unchanged_nodes(draft, plan, view, {a.node for a in actions})
     if release and state.groups:  # New workers join with the old kubeadm.
-        plan_config_revert(draft, release)
+        plan_kubeadm_config(draft, release)
     for group, previous in _publish_previous(draft, actions, "worker") if failed else ():
         groups.replace_workers(draft, group, previous, failed)
     _add_ons(draft, actions, "after")
@@ -480,7 +480,7 @@ def _control_plane(
             isinstance(a, UpgradeApiServer) and minor_of(a.source) == minor_of(a.target)
             for a in actions
         ):
-            plan_config_revert(draft, min(to.values()))
+            plan_kubeadm_config(draft, min(to.values()))
 
 
 def _etcd(draft: Draft, actions: list[AnyAction]) -> None:
