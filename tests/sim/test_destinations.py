@@ -9,7 +9,7 @@ from pawl.app.operator_commands import accept_regressions
 from pawl.core.formats.workloads.storage_systems import STORAGE_RESOURCES, storage_items
 from pawl.core.model.conditions import Unknown, Verdict, Violated
 from pawl.core.model.errors import Refused
-from pawl.core.model.events import Aborted
+from pawl.core.model.events import Aborted, Resumed
 from pawl.core.model.kube.facts import PodShape
 from pawl.core.model.kube.storage import StorageItem
 from pawl.core.model.plan import Plan, Target
@@ -29,7 +29,7 @@ from support.sim.harness import (
     virtual,
 )
 from support.sim.maintenance import cluster_with, cordoned
-from support.sim.rollback import FAST_POLICY, KillAt, roll_back
+from support.sim.rollback import FAST_POLICY, KillAt, rollback_plan_for
 
 GPU = "nvidia.com/gpu"
 SSD = PodShape(node_selector=(("disktype", "ssd"),))
@@ -157,13 +157,16 @@ async def test_last_pod_needs_its_image_or_an_acceptance(
 
 @pytest.mark.parametrize("change", ["switch", "retire-machine"])
 @virtual
-async def test_rollback_ignores_degraded_storage_and_untested_images(change: str) -> None:
+async def test_rollback_needs_an_acceptance_for_untested_images(change: str) -> None:
     cluster = with_database()
     await complete(cluster, plan := plan_for(cluster, change))
     nodes = (f"{name}-{n}" for name in ("worker", "default-new") for n in range(1, 5))
     cluster.world.pods.image_pulls = dict.fromkeys(nodes, Unknown("no test pod is admitted"))
-    cluster.world.pods.storage = [DEGRADED]
-    await roll_back(cluster, plan)
+    back = rollback_plan_for(cluster, plan)
+    assert "could not confirm" in (await run_plan(cluster, back, run="back")).why
+    accept_regressions(cluster.session(), "back", by="ana", why="The image is cached.")
+    cluster.journal.append(Resumed(at=0.0, run="back", by="ana"))
+    assert (await run_plan(cluster, back, run="back")).outcome == "done"
 
 
 @pytest.mark.parametrize(

@@ -240,7 +240,7 @@ async def test_broken_network_pauses_a_rollback_after_its_last_change(has_baseli
     plan = await plan_rollback(cluster)
     result = await run_plan(cluster, plan, run="run-back")
     assert result.outcome == "paused"
-    assert "made all its changes" in result.why
+    assert "The rollback is unfinished" in result.why
     assert "Service traffic fails" in result.why
     assert ({n.kubelet for n in cluster.state().nodes}, cordoned(cluster)) == ({"1.36.0"}, [])
     accept_regressions(cluster.session(), "run-back", by="ana", why="a new firewall rule")

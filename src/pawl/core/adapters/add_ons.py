@@ -137,22 +137,6 @@ class LiveAddOns:
     async def unlock(self, add_on: AddOnConfig) -> None:
         await helm.fail_pending_upgrade(self._client, add_on.release)
 
-    async def roll_back(self, add_on: AddOnConfig, version: str) -> None:
-        namespace, name = add_on.release.split("/")
-        for revision in await helm.history(self._client, add_on.release):
-            if revision.status in ("deployed", "superseded"):
-                chart = await helm.chart_of(self._client, revision)
-                if release_prefix(chart.app_version) == version:
-                    options = (f"--namespace={namespace}", "--history-max=0")
-                    await self._run(
-                        add_on, "helm", "rollback", name, str(revision.number), *options
-                    )
-                    return
-        raise StepFailed(
-            f"Helm release {add_on.release} has no successful revision with version {version}. "
-            "Install that version with `helm upgrade`, then run `pawl run`."
-        )
-
     async def charts(self, add_on: AddOnConfig, since: str) -> list[tuple[str, str]]:
         if add_on.chart.startswith("oci://"):
             listed = await self._registry_charts(add_on, since)

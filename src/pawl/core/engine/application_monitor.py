@@ -30,6 +30,8 @@ from pawl.core.verify.availability.tracker import OUTAGE_SECONDS, Tracker
 
 UNREADABLE = "application health"
 """The subject of the regression that is reported while the watches are failing."""
+OUTAGE_PREFIX = "outage/"
+"""Precedes a workload's key in the subject of a regression that a drain would cause."""
 DEBOUNCE_SECONDS = 0.25
 """Seconds between a watch event and its evaluation, so that related events are seen together."""
 TICK_SECONDS, IDLE_TICK_SECONDS = 1.0, 15.0
@@ -115,7 +117,7 @@ class ApplicationMonitor:
                 began=d.began,
             )
             for subject, d in tracker.degraded.items()
-            if not d.awaits_node
+            if not d.awaits_node and not any(map(self.may_go_down, (subject, *d.state.workloads)))
             if (is_lasting := tracker.is_lasting(subject, now))
             or d.since <= since
             or not d.state.healthy
@@ -131,9 +133,15 @@ class ApplicationMonitor:
         found = [r for r in found if r.healthy < accepted.get(r.subject, inf)]
         return sorted(found, key=lambda r: (not r.is_lasting, r.healthy, r.subject))
 
+    def may_go_down(self, workload: str) -> bool:
+        """Return whether the operator has accepted that drains evict all pods of a workload."""
+        return OUTAGE_PREFIX + workload in self._run.record.view().accepted_regressions
+
     def tolerated_ready(self, workload: str) -> int | None:
         """Return the Ready pods to expect of a workload that was already unhealthy or whose
         regression an operator has accepted. Return None if all its pods must be Ready."""
+        if self.may_go_down(workload):
+            return 0
         accepted = self._run.record.view().accepted_regressions
         if workload in accepted or self._tracker is None:
             return accepted.get(workload)

@@ -263,11 +263,6 @@ class Context:
         """Return the subjects of the application regressions that an operator has accepted."""
         return frozenset(self._record.view().accepted_regressions)
 
-    @property
-    def is_reverting(self) -> bool:
-        """Return whether the run is a rollback or is being aborted."""
-        return self.plan.is_rollback or bool(self._record.view().aborted)
-
     def accepts(self, found: Finding) -> bool:
         """Return whether a blocker is waived. Raises `StepFailed` if the waiver file is invalid.
 
@@ -311,6 +306,8 @@ class Context:
 
     def rollback_advice(self) -> str:
         """Return a sentence that describes how to roll back the upgrade from its current state."""
+        if self.plan.is_rollback:
+            return "The rollback is unfinished, and `pawl run` resumes it."
         return paths.rollback_advice(self.plan, self._record.view(), self.state)
 
     def waiting(self, why: str) -> None:

@@ -43,15 +43,16 @@ class RunFinalizer:
         if outcome != "done":
             why = _with_notes(why, *await self._recovery.restore_all(ctx))
             why = _with_notes(why, *await self._executor.revert_unfinished_steps(ctx))
-            if outcome in ("failed", "paused") and not self._plan.is_rollback:
+            if outcome in ("failed", "paused"):
                 advice = dead_workers.dead_worker_advice(
                     self._plan, self._record.view(), self._cluster.state, ctx.ports.config
                 )
                 why = _with_notes(why, advice)
-            if outcome in ("failed", "paused", "aborted") and not self._plan.is_rollback:
+        if outcome != "done" and not self._plan.is_rollback:
+            if outcome in ("failed", "paused", "aborted"):
                 view = self._record.view()
                 why = _with_notes(why, *paths.published_template_notes(self._plan, view, ctx.state))
-            if outcome not in run_state.ENDED and not self._plan.is_rollback:
+            if outcome not in run_state.ENDED:
                 ctx.record(RollbackAdvice(text=ctx.rollback_advice(), **ctx.stamp()))
         why = _with_notes(why, *await self._executor.delete_test_pods(ctx))
         if outcome != "aborted":

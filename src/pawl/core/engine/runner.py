@@ -42,6 +42,7 @@ from pawl.core.engine.state_cache import StateCache
 from pawl.core.engine.step_runner import RECOVERY_STEP, StepRunner
 from pawl.core.engine.worker_skips import WorkerSkips
 from pawl.core.model import replay, run_state
+from pawl.core.model.actions import Preflight
 from pawl.core.model.conditions import Violated
 from pawl.core.model.errors import JournalLost, PawlError, Refused
 from pawl.core.model.events import RunEnded, RunStarted, StateObserved, StepDone, Waiting
@@ -195,8 +196,8 @@ class Runner:
             if warning:
                 self._report_wait(warning)
         try:
-            if self._plan.is_rollback and not initial_view.run:
-                # A rollback has no Preflight step, which records this state for an upgrade.
+            has_preflight = any(isinstance(s.action, Preflight) for s in self._plan.steps)
+            if not (has_preflight or initial_view.run):  # Otherwise, that step records the state.
                 before = StateObserved(when="before", state=state, **self._journal.stamp())
                 self._journal.append(before)
             ended = await self._with_steps(partial(self._loop, state))

@@ -228,8 +228,8 @@ def _install(draft: Draft, action: InstallAddOn) -> None:
         why = (
             f"Pauses until you commit {action.describe_chart()} and {found.helm.owner} deploys it."
         )
-    elif action.charts and action.is_rollback:
-        why = f"Runs `helm rollback` to the last successful revision with version {action.new}."
+    elif found and found.helm and action.new not in action.charts:
+        why = f"Runs `helm upgrade` with {action.describe_chart()} and the current values."
     else:
         checked = "" if action.is_rollback else ", after a dry run"
         why = f"Runs this command on the runner{checked}: {command}"

@@ -45,8 +45,3 @@ class AddOns(Protocol):
     async def unlock(self, add_on: AddOnConfig) -> None:
         """Mark the pending upgrade of a Helm release as failed, after Helm was killed."""
         ...
-
-    async def roll_back(self, add_on: AddOnConfig, version: str) -> None:
-        """Roll a Helm release back to its last successful revision with this application version.
-        Raises `StepFailed`."""
-        ...

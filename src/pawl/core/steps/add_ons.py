@@ -6,6 +6,7 @@ from functools import partial
 
 from pawl.core.engine import gate
 from pawl.core.engine.context import POLL_SECONDS, Context
+from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.actions import InstallAddOn, SetAddOnImages, UpgradeAddOns
 from pawl.core.model.binaries import HostComponent
 from pawl.core.model.conditions import HOLDS, Verdict, Violated
@@ -97,7 +98,7 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
     """Install a new version of a cluster add-on, once the add-on is healthy and its install command
     passes a dry run for both the old and the new version.
 
-    A rollback skips these checks, because the add-on may be broken.
+    A downgrade skips these checks, because the add-on may be broken.
     """
     workload, name, settings = (
         action.workload,
@@ -108,24 +109,35 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
     if running in action.later:  # The journal was lost.
         return f"{name} already runs {running}."
     if settings.release:
+        await _wait_for_helm(action, settings, ctx)
+        running = release_of(await _read(ctx, workload))
+    if running == action.old and not action.is_rollback:
+        await _check_upgrade(action, settings, ctx)
+    if settings.release:
         await _deploy_release(action, settings, ctx)
     else:
-        await _run_command(action, settings, ctx, running)
+        await _run_command(action, settings, ctx)
     await _wait_for_rollout(ctx, workload)
     await require_pod_network(ctx)
     return f"{name} runs {action.new} everywhere."
 
 
-async def _run_command(
-    action: InstallAddOn, settings: AddOnConfig, ctx: Context, running: str
-) -> None:
-    workload, name = action.workload, name_of(action.workload)
-    if running == action.old and not action.is_rollback:
-        await _wait_for_rollout(ctx, workload)
+async def _check_upgrade(action: InstallAddOn, settings: AddOnConfig, ctx: Context) -> None:
+    """Wait until the add-on is healthy, and make a dry run of its install command."""
+    name = name_of(action.workload)
+    await _wait_for_rollout(ctx, action.workload)
+    if settings.release:
+        await gate.require(ctx, partial(_can_install, action, ctx))
+        await ctx.ports.add_ons.install(settings, await _chart(action, settings, ctx), dry_run=True)
+    else:
         for version in (action.old, action.new):
             ctx.waiting(f"a dry run of the command that installs {name} {version} is in progress.")
             await ctx.ports.add_ons.install(settings, version, dry_run=True)
-        ctx.safe_point()
+    ctx.safe_point()
+
+
+async def _run_command(action: InstallAddOn, settings: AddOnConfig, ctx: Context) -> None:
+    workload, name = action.workload, name_of(action.workload)
     ctx.waiting(f"the command that installs {name} {action.new} is running.")
     target, conditions = f"{workload} {action.new}", [partial(_can_install, action, ctx)]
     async with gate.destructive(ctx, "install-add-on", target, conditions, on_host=False):
@@ -139,17 +151,12 @@ async def _run_command(
         )
 
 
-async def _deploy_release(action: InstallAddOn, settings: AddOnConfig, ctx: Context) -> None:
-    """Upgrade or roll back a Helm release, unless it already has the new version."""
-    workload = action.workload
-
-    async def has_status(status: str) -> bool:
-        helm = (await _read(ctx, workload)).helm
-        return helm is not None and (helm.version, helm.status) == (action.new, status)
+async def _wait_for_helm(action: InstallAddOn, settings: AddOnConfig, ctx: Context) -> None:
+    """Wait until a release has no pending operation, except one of pawl's that was killed."""
 
     async def pending_operation() -> str | None:
         ctx.safe_point()
-        helm = (await _read(ctx, workload)).helm
+        helm = (await _read(ctx, action.workload)).helm
         return (
             f"Helm release {settings.release} is {helm.status}"
             if helm and helm.is_pending
@@ -157,36 +164,64 @@ async def _deploy_release(action: InstallAddOn, settings: AddOnConfig, ctx: Cont
         )
 
     # Helm can outlive a killed pawl process. It was killed too if it exceeds its own timeout.
-    why = None
-    if not action.is_rollback:
-        why = await ctx.poll(pending_operation, settings.timeout, INSTANCE_POLL_SECONDS)
-    was_killed = why and ctx.has_reached(HELM_STARTED) and await has_status("pending-upgrade")
-    if why and not was_killed:
+    why = await ctx.poll(pending_operation, settings.timeout, INSTANCE_POLL_SECONDS)
+    if why and not await _has_own_pending_upgrade(action, ctx):
         namespace, name = settings.release.split("/")
         raise StepFailed(
             f"{why}. If Helm is no longer running, run `helm rollback -n {namespace} {name}`, "
             "then `pawl run`."
         )
-    if await has_status("deployed"):
+
+
+async def _has_own_pending_upgrade(action: InstallAddOn, ctx: Context) -> bool:
+    """Return whether this step, or the run that it reverts, has left a pending Helm revision."""
+    started = [action.new] if ctx.has_reached(HELM_STARTED) else []
+    if (origin := ctx.plan.origin) and origin.run:
+        steps = read_run_state(ctx.ports.journal, origin.run).steps.values()
+        if any(HELM_STARTED in step.milestones and not step.done for step in steps):
+            started.append(action.old)
+    helm = (await _read(ctx, action.workload)).helm if started else None
+    return helm is not None and helm.status == "pending-upgrade" and helm.version in started
+
+
+async def _chart(action: InstallAddOn, settings: AddOnConfig, ctx: Context) -> str:
+    """Return the planned chart version, or else the newest one that installs the target."""
+    charts = action.charts
+    if action.new not in charts:
+        charts = dict(await ctx.ports.add_ons.charts(settings, action.new))
+    if action.new not in charts:
+        raise StepFailed(
+            f"no version of the chart {settings.chart} installs {action.new}. Install that version "
+            "with `helm upgrade`, then run `pawl run`."
+        )
+    return charts[action.new]
+
+
+async def _deploy_release(action: InstallAddOn, settings: AddOnConfig, ctx: Context) -> None:
+    """Change the version of a Helm release, and keep its current values.
+
+    `helm rollback` would also restore the old values, and delete the objects that were added since.
+    """
+    workload = action.workload
+
+    async def is_deployed() -> bool:
+        helm = (await _read(ctx, workload)).helm
+        return helm is not None and (helm.version, helm.status) == (action.new, "deployed")
+
+    if await is_deployed():
         return
-    if not action.is_rollback and release_of(await _read(ctx, workload)) == action.old:
-        await _wait_for_rollout(ctx, workload)
     conditions = [partial(_can_install, action, ctx)]
     await gate.require(ctx, *conditions)
-    if not (action.is_rollback or was_killed):
-        await ctx.ports.add_ons.install(settings, action.charts[action.new], dry_run=True)
-        ctx.safe_point()
+    chart = await _chart(action, settings, ctx)
+    was_killed = await _has_own_pending_upgrade(action, ctx)
     ctx.reach(HELM_STARTED)
     ctx.waiting(f"Helm is installing {name_of(workload)} {action.new}.")
     target = f"{workload} {action.new}"
     async with gate.destructive(ctx, "install-add-on", target, conditions, on_host=False):
-        if action.is_rollback:
-            await ctx.ports.add_ons.roll_back(settings, action.new)
-        else:
-            if was_killed:
-                await ctx.ports.add_ons.unlock(settings)
-            await ctx.ports.add_ons.install(settings, action.charts[action.new])
-    if not await has_status("deployed"):
+        if was_killed:
+            await ctx.ports.add_ons.unlock(settings)
+        await ctx.ports.add_ons.install(settings, chart)
+    if not await is_deployed():
         raise StepFailed(
             f"Helm succeeded, but release {settings.release} does not have version {action.new}. "
             "Check it with `helm history`."

@@ -18,14 +18,17 @@ MAX_DESCRIBED = 10
 
 
 def regression_blocker(ctx: Context, *, since: float = inf) -> str | None:
-    """Return the worst application regression, or None. Nothing blocks a rollback or an abort.
+    """Return the worst application regression, or None.
 
+    A rollback may be the repair, so a regression blocks only its drains. Nothing blocks an abort.
     See `ApplicationMonitor.regressions` for `since`.
 
     Raises:
         Interrupted: A regression is lasting, and the run was paused.
     """
-    found = [] if ctx.is_reverting else ctx.applications.regressions(since=since)
+    if ctx.view().aborted or (ctx.plan.is_rollback and not ctx.step.action.node):
+        return None
+    found = ctx.applications.regressions(since=since)
     if found and found[0].is_lasting:
         pause_for(ctx, found)
     return found[0].problem if found else None
@@ -64,8 +67,6 @@ def pause_for(
         if before_drain
         else f"The application health check failed:\n{details}{ctx.rollback_advice()}"
     )
-    if ctx.plan.is_rollback and not before_drain:
-        summary = f"The rollback has made all its changes, but a check failed:\n{details.rstrip()}"
     why = (
         f"{summary}\n"
         f"To continue instead, fix the cause or accept it with `{accept_command(ctx.run)}`, then "

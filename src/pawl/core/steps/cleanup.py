@@ -19,17 +19,18 @@ async def remove_unneeded(ctx: Context) -> str:
 
     Returns a note about the hosts on which the removal failed, or "". It does not fail the run.
     """
-    components: dict[str, set[str]] = defaultdict(set)
+    components: dict[str, dict[str, str]] = defaultdict(dict)
     for action in (s.action for s in ctx.plan.steps if not ctx.skips(s.action)):
         for install in action.installs(ctx.state):
-            components[install.host].add(install.component)
+            components[install.host][install.component] = install.version
     failed = set()
 
     async def clean(host: str) -> None:
-        for name in sorted(components[host]):
+        for name, target in sorted(components[host].items()):
             planned = {row.version for row in ctx.plan.binaries if row.component == name}
-            reverted = ctx.plan.is_rollback and ctx.ports.runtime.delivery(name) == "packages"
             installed = ctx.state.installed(host, name)
+            is_packaged = ctx.ports.runtime.delivery(name) == "packages"
+            reverted = is_packaged and installed.selected_version == target
             for version in unneeded_versions(installed, planned, reverted=reverted):
                 try:
                     async with ctx.effect("remove-staged", f"{host}/{name} {version}") as epoch:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from pawl.core.drain.execution.move_checks import unread_workloads
 from pawl.core.drain.inventory.daemonset_gaps import DaemonSetGap, daemonset_gaps
 from pawl.core.drain.inventory.node_filters import DAEMON_TOLERATIONS, node_mismatch
 from pawl.core.drain.planning.lost_daemonsets import lost_daemonsets
@@ -19,6 +20,7 @@ from pawl.core.model.conditions import HOLDS, Verdict, Violated
 from pawl.core.model.errors import Temporary
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.outages import Regression
+from pawl.core.model.waivers import format_blocker
 from pawl.core.steps.applications import pause_for
 
 DAEMONSETS = "daemonsets"
@@ -28,11 +30,13 @@ LABEL_POLL_SECONDS = 5.0
 
 async def keeps_daemonsets(ctx: Context, old: str) -> Verdict:
     """Repeat PAWL-W128 for a node that is deleted before its successor exists."""
-    if not ctx.is_reverting:
+    if not ctx.view().aborted:
         for found in lost_daemonsets(await _read_workloads(ctx), [old], surge=False):
-            if not ctx.plan.accepts(found.code, found.subject):
-                why = f"{found.code} {found.subject} {found.message}"
-                return Violated(f"{why} Run `pawl runs abort`, and create a new plan.", "pause")
+            if not ctx.accepts(found):
+                why = format_blocker(found)
+                return Violated(
+                    f"{why} Then run `pawl runs abort`, and create a new plan.", "pause"
+                )
     return HOLDS
 
 
@@ -78,7 +82,7 @@ async def require_same_daemonsets(ctx: Context, old: str, new: str, *, taints: b
 
     if (
         expected
-        and not ctx.is_reverting
+        and not ctx.view().aborted
         and await ctx.poll(blocker, ctx.timeouts.daemonsets_ready, LABEL_POLL_SECONDS)
     ):
         pause_for(ctx, lost)
@@ -89,8 +93,8 @@ async def _read_workloads(ctx: Context) -> Workloads:
     facts = await ctx.workloads()
     known = {f.subject for f in ctx.plan.findings if f.code == "PAWL-W000"}
     for gap in (g for g in facts.gaps if g.source in ("DaemonSet", "Node", "Pod")):
-        subject = f"workloads of {gap.source}"
-        if not (ctx.is_reverting or subject in known or ctx.plan.accepts("PAWL-W000", subject)):
+        unread = unread_workloads(gap.source, gap.why)
+        if not (ctx.view().aborted or unread.subject in known or ctx.accepts(unread)):
             raise Temporary(f"the {gap.source} list can no longer be read: {gap.why}.", 5.0)
     return facts
 

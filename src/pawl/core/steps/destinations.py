@@ -1,7 +1,7 @@
 """Check that a cordoned node's pods can run elsewhere, before the first eviction.
 
 The plan assumes that an upgraded or new node equals its predecessor. These checks use the real
-nodes. A rollback is checked only before it deletes a machine, and an abort is not checked.
+nodes. An abort is not checked.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ import msgspec
 from pawl.core.drain.execution.drain_order import DrainOrder, drain_order
 from pawl.core.drain.planning import node_changes
 from pawl.core.drain.planning.scenario import replacement_node
+from pawl.core.drain.planning.webhooks import rejected_pods
+from pawl.core.engine.application_monitor import OUTAGE_PREFIX
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Context
 from pawl.core.model.actions.groups import SUCCESSORS
@@ -30,8 +32,6 @@ from pawl.core.model.settings.pace import MAX_PULLS
 from pawl.core.steps.applications import pause_for
 
 POLL_SECONDS = 5.0
-ROLLBACK_PULL_SECONDS = 60.0
-"""The time after which a rollback continues without the result of an image test."""
 MAX_TESTED_NODES = 3
 """The number of a pod's likely destinations that pull its images."""
 
@@ -46,10 +46,12 @@ async def checked_drain_order(ctx: Context, node: str, *, will_delete: bool) -> 
     """
     await ctx.drains.begin()
     order = await drain_order(ctx, node)
-    if ctx.view().aborted or _is_surplus(ctx) or (ctx.plan.is_rollback and not will_delete):
+    if ctx.view().aborted or _is_surplus(ctx):
         return order
     deadline = ctx.now() + ctx.timeouts.daemonsets_ready
-    while problems := _scheduling_problems(ctx, order, node, will_delete):
+    while problems := _admission_problems(ctx, order, node) + _scheduling_problems(
+        ctx, order, node, will_delete
+    ):
         if ctx.now() >= deadline:
             pause_for(ctx, problems, before_drain=True)
         ctx.waiting(problems[0].problem)
@@ -57,7 +59,7 @@ async def checked_drain_order(ctx: Context, node: str, *, will_delete: bool) -> 
         ctx.safe_point()
         order = await drain_order(ctx, node)
     await _require_images(ctx, order, node, will_delete)
-    if not ctx.plan.is_rollback and PREDECESSOR not in ctx.view().step(ctx.step.id).milestones:
+    if PREDECESSOR not in ctx.view().step(ctx.step.id).milestones:
         for found in (n for n in order.facts.nodes if n.name == node):
             value = msgspec.json.encode(node_changes.snapshot(found, order.facts)).decode()
             # `ctx.reach` would add the name of a machine that was chosen during the run.
@@ -101,14 +103,38 @@ def _last_pods(order: DrainOrder, node: str) -> list[Pod]:
     return [*{p.owner: p for p in _evicted_pods(order, node) if p.owner not in others}.values()]
 
 
+def _admission_problems(ctx: Context, order: DrainOrder, node: str) -> list[Regression]:
+    """Return the working applications whose pods cannot be recreated, if the node has any.
+
+    Those on the run's other nodes are included, so that the operator decides only once.
+    """
+    rejected = [(pod, hook) for pod, hook in rejected_pods(order.facts) if pod.ready]
+    if not rejected:
+        return []
+    view = ctx.view()
+    pending = {node, *(s.action.node for s in ctx.plan.steps if not view.step(s.id).done)}
+    problems: dict[str, Regression] = {}
+    affected_nodes = set()
+    for pod, hook in rejected:
+        settings = order.workloads.get(pod.owner)
+        moves = settings is not None and settings.method in ("evict", "restart", "operator")
+        if moves and pod.node in pending and not ctx.applications.may_go_down(pod.owner):
+            affected_nodes.add(pod.node)
+            problems[pod.owner] = Regression(
+                subject=OUTAGE_PREFIX + pod.owner,
+                problem=f"A drain would take down {pod.owner}, because webhook {hook.name} rejects "
+                f"new pods while its backend {hook.service} has no Ready pod.",
+            )
+    return list(problems.values()) if node in affected_nodes else []
+
+
 def _scheduling_problems(
     ctx: Context, order: DrainOrder, node: str, will_delete: bool
 ) -> list[Regression]:
     view, predecessors = ctx.view(), _predecessors(ctx, order, node)
     pending = {node, *(s.action.node for s in ctx.plan.steps if not view.step(s.id).done)}
     found = [*_stranded_pods(ctx, order, node, predecessors, will_delete)]
-    if not ctx.plan.is_rollback:
-        found += node_changes.excluded_pods(order.facts, predecessors, pending - {*predecessors})
+    found += node_changes.excluded_pods(order.facts, predecessors, pending - {*predecessors})
     causes: dict[str, dict[str, str]] = defaultdict(dict)
     for pod, cause in found:
         causes[pod.owner].setdefault(pod.name, cause)
@@ -162,7 +188,7 @@ def _stranded_pods(
 async def _require_images(ctx: Context, order: DrainOrder, node: str, will_delete: bool) -> None:
     """Pause unless the likely destinations of each workload's last Ready pod get its images."""
     limit, problems = anyio.Semaphore(MAX_PULLS), list[Regression]()
-    seconds = ROLLBACK_PULL_SECONDS if ctx.plan.is_rollback else ctx.timeouts.eviction
+    seconds = ctx.timeouts.eviction
 
     async def test(pod: Pod) -> None:
         # With `imagePullPolicy: Always`, even the pod's own node needs the registry.
@@ -173,7 +199,7 @@ async def _require_images(ctx: Context, order: DrainOrder, node: str, will_delet
                 verdict = await ctx.ports.kube.test_images(pod.key, target, seconds, ctx.safe_point)
             if isinstance(verdict, Violated):
                 finding = f"node {target} cannot"
-            elif isinstance(verdict, Unknown) and not ctx.plan.is_rollback:
+            elif isinstance(verdict, Unknown):
                 finding = f"pawl could not confirm that node {target} can"
             else:
                 continue
@@ -185,7 +211,8 @@ async def _require_images(ctx: Context, order: DrainOrder, node: str, will_delet
             return
 
     accepted = ctx.accepted_regressions
-    if pods := [p for p in _last_pods(order, node) if f"images/{p.owner}" not in accepted]:
+    needed = [p for p in _last_pods(order, node) if not ctx.applications.may_go_down(p.owner)]
+    if pods := [p for p in needed if f"images/{p.owner}" not in accepted]:
         ctx.record(Milestone(step=ctx.step.id, name=IMAGE_TEST, value="", **ctx.stamp()))
         await gather(test, pods)
     if problems:

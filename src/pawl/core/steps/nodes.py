@@ -32,7 +32,7 @@ from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.plural import counted
-from pawl.core.model.version import Minor
+from pawl.core.model.version import Minor, Version
 from pawl.core.model.version_table import KUBEADM_INSTANCE_CONFIG_SINCE
 from pawl.core.steps import component, hooks, host_restart, startup, static_pods
 from pawl.core.steps.applications import wait_for_applications
@@ -146,8 +146,9 @@ async def drain_and_maintain(ctx: Context, action: NodeAction, *, required: bool
         reboots = action.maintenance.reboot == "always" and not action.maintenance.hooks
         await startup.require_restartable(ctx, action.on(ctx.state), reboots=reboots)
     await drain_with_hooks(ctx, action, required=required)
-    # The newer kubelet may not work with the older containerd, so a rollback reverts it first.
-    reverts_runtime = ctx.plan.is_rollback and action.maintenance.containerd
+    # The newer kubelet may not work with the older containerd, so it is downgraded first.
+    source, target = action.maintenance.previous_containerd, action.maintenance.containerd
+    reverts_runtime = source and target and Version.parse(target) < Version.parse(source)
     if reverts_runtime and isinstance(action, UpgradeNode) and not action.is_at_target(ctx.state):
         return
     if action.maintenance and not ctx.has_reached(MAINTAINED):
@@ -163,7 +164,7 @@ async def drain_with_hooks(
     node, began = ctx.state.node(action.node), ctx.now()
     if ctx.milestone(DRAINED) in (None, OUTDATED) or (node is not None and not node.unschedulable):
         if node is None or not node.unschedulable or node.cordoned_by != ctx.owner:
-            if action.node:
+            if action.node and (node is None or node.ready):  # A failed node may be the cause.
                 await wait_for_applications(ctx, outages_only=True)
             await hooks.run(ctx, action, "before_drain")
         if not isinstance(action, ReplaceMachine) and not action.drain:

@@ -51,7 +51,7 @@ Failures = dict[NetworkPath, dict[str, str]]
 
 async def take_baseline(ctx: Context) -> str:
     """Record which paths work before the first change, and return a note about the others."""
-    if ctx.plan.is_rollback or not needs_check(step.action for step in ctx.plan.steps):
+    if not needs_check(step.action for step in ctx.plan.steps):
         return ""
     results = await _test(ctx, _sample(ctx), new_service=True)
     if doubtful := [r.node for r in results if r.failed or r.not_run]:
@@ -72,7 +72,7 @@ async def require_pod_network(ctx: Context, node: str = "", among: Sequence[str]
             and the run is paused.
     """
     baseline = ctx.view().network_baseline
-    if not ctx.is_reverting and expected_paths(baseline, node):
+    if not ctx.view().aborted and expected_paths(baseline, node):
         await _require_paths(ctx, baseline, node, among)
 
 
@@ -86,19 +86,23 @@ async def verify_reverted_network(ctx: Context) -> str:
     if not baseline and (obstacle := await ctx.ports.pod_network.obstacle()):
         return f" Not checked: the pod network ({obstacle})."
     if not ctx.view().aborted and (not baseline or expected_paths(baseline, "")):
-        await _require_paths(ctx, baseline or _UNKNOWN_BASELINE)
+        await _require_paths(ctx, baseline or _UNKNOWN_BASELINE, patience=NODE_SECONDS)
     return "".join(f" {gap}" for gap in describe_gaps(baseline))
 
 
 async def _require_paths(
-    ctx: Context, baseline: Sequence[NodeResult], node: str = "", among: Sequence[str] = ()
+    ctx: Context,
+    baseline: Sequence[NodeResult],
+    node: str = "",
+    among: Sequence[str] = (),
+    patience: float = FAILURE_SECONDS,
 ) -> None:
     began = ctx.now()
     results: dict[str, NodeResult] = {}
     failures: Failures = {}
     while True:
-        may_be_starting = node or ctx.plan.is_rollback or failures.keys() == {"start"}
-        seconds = NODE_SECONDS if may_be_starting else FAILURE_SECONDS
+        may_be_starting = node or failures.keys() == {"start"}
+        seconds = NODE_SECONDS if may_be_starting else patience
         is_retry, is_last = bool(results), ctx.now() >= began + seconds
         if not node:
             await observe_nodes(ctx)

@@ -60,23 +60,20 @@ def _problems(
 ) -> list[Regression]:
     """Return the reasons to wait. `first` is the first observation of this wait.
 
-    A state is tolerated if the plan reports it and every earlier drain has seen it. A rollback also
-    tolerates the states at its first drain, because the upgrade may have caused them.
+    A state is tolerated if the plan reports it and every earlier drain has seen it.
     """
     unhealthy = [i for i in storage if i.state]
     recorded = (s.milestones.get(UNHEALTHY_STORAGE) for s in ctx.view().steps.values())
     earlier = [value.splitlines() for value in recorded if value is not None]
     known = {f.subject for f in ctx.plan.findings if f.code == UNHEALTHY}
-    if ctx.plan.is_rollback:
-        known = {i.subject for i in unhealthy}
     known = known.intersection(*earlier)
-    last = {i.name for i in last_replicas(storage, [node]) if not ctx.plan.is_rollback}
+    last = {i.name for i in last_replicas(storage, [node])}
     found = {
         i.subject: f"could not be read: {i.error}" if i.error else "lacks healthy replicas"
         for i in unhealthy
         if i.subject not in known or i.name in last
     }
-    if earlier and not ctx.plan.is_rollback:  # The status may predate the previous node's drain.
+    if earlier:  # The status may predate the previous node's drain.
         stale = (i for i in storage if i.checked and i in first)
         found |= {i.subject: f"has not updated its status since {i.checked}" for i in stale}
     return [

@@ -47,9 +47,6 @@ class SimAddOns(SimPort):
             version = {chart: app for app, chart in await self.charts(add_on, "")}[version]
         await self._deploy(add_on, version, dry_run=dry_run)
 
-    async def roll_back(self, add_on: AddOnConfig, version: str) -> None:
-        await self._deploy(add_on, version, dry_run=False)
-
     async def charts(self, add_on: AddOnConfig, since: str) -> list[tuple[str, str]]:
         helm = (await self._call_api()).add_ons[add_on.workload].helm
         return list(helm.charts.items()) if helm and helm.charts else []

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from pawl.core.model.conditions import Verdict
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import Taint, Unread
-from pawl.core.model.kube.facts import PodShape
+from pawl.core.model.kube.facts import AdmissionWebhook, PodShape
 from pawl.core.model.kube.owners import is_custom
 from pawl.core.model.kube.storage import StorageItem
 from pawl.core.ports.kube import EvictionResult, ReplicaStatus
@@ -209,6 +209,7 @@ class SimPods:
     requests"."""
     full: bool = False
     """Whether all simulated nodes are full, so that no new pod can be scheduled."""
+    webhooks: tuple[AdmissionWebhook, ...] = ()
     rejects_pods: Callable[[], bool] | None = None
     """Returns whether admission control, such as a fail-closed webhook, rejects all new pods."""
     unread: tuple[Unread, ...] = ()

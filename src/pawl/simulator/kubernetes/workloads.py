@@ -117,6 +117,7 @@ def workload_facts(world: World) -> Workloads:
             )
         )
     return Workloads(
+        hooks=world.pods.webhooks,
         nodes=tuple(
             Node(
                 name=n.name,

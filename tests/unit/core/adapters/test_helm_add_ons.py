@@ -116,15 +116,6 @@ async def test_pinned_image_tag_is_detected(cluster: Cluster) -> None:
     assert (await cluster.read(annotations=BY_HELM))[0].pins_image
 
 
-async def test_rollback_selects_the_last_successful_revision(cluster: Cluster) -> None:
-    cluster.store("1.18.3 superseded", "1.18.3 superseded", "1.18.3 failed", "1.19.4 deployed")
-    cluster.script('echo "$@" >call')
-    await cluster.port.roll_back(CILIUM, "1.18.3")
-    assert cluster.helm.with_name("call").read_text().startswith("rollback cilium 2 ")
-    with pytest.raises(StepFailed, match="no successful revision"):
-        await cluster.port.roll_back(CILIUM, "1.17.0")
-
-
 async def test_only_stable_versions_of_the_named_chart_are_listed(cluster: Cluster) -> None:
     versions = ("1.20.0-rc.1", "v1.19.4", "--set=x", "1.17.0")
     rows = [{"name": CILIUM.chart, "version": v, "app_version": v} for v in versions]

@@ -148,6 +148,9 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
     databases |= {w.key for w in move_plan.workloads if w.has_switchover}
     drains = _workload_drains(move_plan, facts, ctx.plan, broken)
     for key in (w.key for w in move_plan.workloads if w.moving):
+        if ctx.applications.may_go_down(key) and drains[key].method in ("evict", "restart"):
+            why = "The operator has accepted its outage."
+            drains[key] = replace(drains[key], method="evict", must_stay_up=False, why=why)
         is_unplanned = drains[key].method == "restart" and key not in ctx.plan.rolling_restarts
         if is_unplanned and (denial := await ctx.ports.kube.restart_denial(key)):
             drains[key] = replace(drains[key], method="evict", why=describe_denial(denial))
@@ -181,16 +184,13 @@ async def _read_workloads(
 def _already_broken(move_plan: MovePlan, ctx: Context) -> dict[str, int]:
     """Return the unhealthy workloads that the drain does not wait for, each with its Ready pods.
 
-    A workload that fails during the run is not included, because the upgrade may be the cause. A
-    rollback tolerates every unhealthy workload.
+    A workload that fails during the run is not included, because the upgrade may be the cause.
     """
     failing = {o.workload for o in move_plan.obstacles if o.code == "PAWL-W117"}
-    broken = {}
+    broken = {w.key: 0 for w in move_plan.workloads if ctx.applications.may_go_down(w.key)}
     for w in (w for w in move_plan.workloads if w.key in failing or w.ready < w.replicas):
         if w.kind == "Job" or w.method == "wait":
             broken.update({w.key: 0} if w.key in failing else {})
-        elif ctx.plan.is_rollback:
-            broken[w.key] = w.ready
         elif (ready := ctx.applications.tolerated_ready(w.key)) is not None:
             broken[w.key] = ready
     return broken
@@ -234,9 +234,7 @@ def _workload_drains(
         # Single pods without a Service, such as CI runners, appear at any time after planning.
         has_users = w.key in served or w.key in restarts or (w.replicas > 1 and not is_batch(w))
         accepts = controllers[w.key].annotations.get(MOVE_ANNOTATION) == "evict"
-        return has_users and not (
-            w.key in announced or accepts or w.kind == "bare" or plan.is_rollback
-        )
+        return has_users and not (w.key in announced or accepts or w.kind == "bare")
 
     return {
         w.key: WorkloadDrain(

@@ -60,17 +60,17 @@ def record_node_bound(ctx: Context, workload: str, ready: int) -> None:
 
 async def wait_for_node_bound_pods(ctx: Context, node: str) -> None:
     """Wait until the pods that waited for an uncordoned node are Ready. After
-    `policy.timeouts.eviction`, pause the run unless it is a rollback."""
+    `policy.timeouts.eviction`, pause the run."""
 
     async def blocker() -> str | None:
         for workload, value in sorted(ctx.milestones(NODE_BOUND).items()):
             ready, status = int(value), await ctx.ports.kube.replica_status(workload)
-            if is_short(workload, status, ready):
+            if is_short(workload, status, ready) and not ctx.applications.may_go_down(workload):
                 status = replace(status, desired=max(ready, status.desired))
                 ctx.safe_point()
                 return f"{workload} has not recovered on {node}: {format_readiness(status)}"
         return None
 
     timeout = max(ctx.timeouts.eviction, MIN_READY_TIMEOUT_SECONDS)
-    if (why := await ctx.poll(blocker, timeout, every=1.0)) and not ctx.plan.is_rollback:
+    if why := await ctx.poll(blocker, timeout, every=1.0):
         ctx.pause(f"{why.rstrip('.')}. Check its pods, then run `pawl run`.", by="pawl")

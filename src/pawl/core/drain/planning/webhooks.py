@@ -14,11 +14,9 @@ from pawl.core.model.findings import Severity, Subject
 from pawl.core.model.kube.facts import AdmissionWebhook, Pod, Selector, Workloads
 
 
-def webhook_obstacles(scope: MoveScope) -> Iterator[Obstacle]:
-    """Yield an obstacle for each webhook whose backend is down, or runs only on a drained node."""
-    facts = scope.facts
+def _backends(facts: Workloads) -> Iterator[tuple[AdmissionWebhook, list[Pod]]]:
+    """Yield each webhook that fails closed and runs in the cluster, with its backend pods."""
     services = {s.key: s for s in facts.services}
-    warned: set[str] = set()
     for hook in (h for h in facts.hooks if h.fails_closed and h.service):
         pods: list[Pod] = []
         service = services.get(hook.service)
@@ -33,6 +31,20 @@ def webhook_obstacles(scope: MoveScope) -> Iterator[Obstacle]:
                 for p in facts.pods
                 if p.namespace == service.namespace and selector.matches(p.labels)
             ]
+        yield hook, pods
+
+
+def rejected_pods(facts: Workloads) -> Iterator[tuple[Pod, AdmissionWebhook]]:
+    """Yield each pod whose replacement would be rejected because a webhook's backend is down."""
+    for hook, backends in _backends(facts):
+        if hook.pods and not any(p.ready and not p.terminating for p in backends):
+            yield from ((pod, hook) for pod in facts.pods if _selects(hook, pod, facts))
+
+
+def webhook_obstacles(scope: MoveScope) -> Iterator[Obstacle]:
+    """Yield an obstacle for each webhook whose backend is down, or runs only on a drained node."""
+    warned: set[str] = set()
+    for hook, pods in _backends(scope.facts):
         ready = [p for p in pods if p.ready and not p.terminating]
         if not ready:
             yield _unavailable(hook, pods[0].owner if pods else "", scope)

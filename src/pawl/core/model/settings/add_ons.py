@@ -68,7 +68,7 @@ class AddOnConfig(Section, frozen=True, kw_only=True):
         """Return the install command. Helm's command takes the version of the chart.
 
         Unlike `--reuse-values`, `--reset-then-reuse-values` (Helm 3.14) takes the new chart's
-        defaults. An unlimited history keeps the revisions that a rollback needs.
+        defaults. An unlimited history keeps the revisions for a manual `helm rollback`.
         """
         if not self.release:
             return self.install

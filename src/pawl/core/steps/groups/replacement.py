@@ -147,7 +147,7 @@ class MachineReplacement:
         action, control = self._action, self._control
         report = f"{error}{await successor.launch_details(self._ctx, control)}\n"
         rollback = " To return to the previous template, run `pawl rollback`."
-        rollback = rollback if action.changes_version and not self._ctx.is_reverting else ""
+        rollback = rollback if action.changes_version and not self._ctx.plan.is_rollback else ""
         if control.record.surge:
             await self.revert(has_failed=True)
             template.require_published(self._ctx, action, await control.describe())

@@ -128,7 +128,10 @@ async def wait_until_healthy(
             ctx.for_action(replace(action, successor=new.name))  # Alerts about it are expected.
             if failure := (disk and await disk.failure(new)) or _mismatch(action, new, state):
                 raise BadMachine(failure)
-            checks_images = action.role == "control-plane" and not ctx.is_reverting
+            # The machines that are being reverted may have the wrong image themselves.
+            checks_images = action.role == "control-plane" and not (
+                ctx.plan.is_rollback or ctx.view().aborted
+            )
             image = image_mismatch(state, new.name) if checks_images else None
             if image and not new.keeps_name:  # The mirror pods of a reused node name linger.
                 raise BadMachine(image)

@@ -94,7 +94,7 @@ async def test_release_keeps_its_values_through_upgrade_rollback_and_a_killed_he
         assert await observe() == old
         await port.install(ADD_ON, "4.1.0")
         assert await observe() == new
-        await port.roll_back(ADD_ON, "1.0.0")
+        await port.install(ADD_ON, "4.0.0")
         assert await observe() == old
 
         argv = [*with_version(ADD_ON.command, "4.1.0"), "--wait", f"--kubeconfig={kubeconfig}"]

@@ -1,0 +1,35 @@
+"""A rollback does not take down the applications that have survived the upgrade."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from pawl.core.model.kube.facts import AdmissionWebhook
+from pawl.simulator.kubernetes.pods import Deployment
+from support.sim.drill import OLD, Drill
+from support.sim.harness import virtual
+
+
+@pytest.mark.parametrize("is_visible", [True, pytest.param(False, marks=pytest.mark.full)])
+@virtual
+async def test_only_an_acceptance_permits_evicting_irreplaceable_pods(is_visible: bool) -> None:
+    """Without a visible webhook, the first eviction reveals that new pods are rejected."""
+    drill = Drill(workloads=False, etcd=1, control_planes=1, workers=2)
+    pods, api = drill.world.pods, Deployment("shop", "api", 3, service=True)
+    drill.deploy(api)
+    await drill.wait(60)
+    await drill.upgrade(options="--etcd keep")
+    upgrade = re.findall(r"pawl report (\S+)", drill.out)[0]
+    drill.deploy(Deployment("policy", "admission", 2, service=True, breaks_on="1.34"))
+    hook = AdmissionWebhook(name="p", service="policy/admission", pods=True, resources=("pods",))
+    pods.webhooks = (hook,) if is_visible else ()
+    drill.rejects_pods = lambda: "1.33" not in drill.serves()
+    for line in (f"rollback {upgrade} --yes", "run", "run"):
+        assert await drill.pawl(line)
+        assert pods.serving(api) == (3 if is_visible else 2)
+    if is_visible:
+        assert await drill.pawl(re.findall(r"`pawl (approve [^`]+)`", drill.out)[0]) == 0
+        await drill.pawl("run")
+        assert (set(drill.versions("kubelet")), pods.serving(api)) == ({OLD}, 3)
