@@ -33,7 +33,7 @@ from rolling_upgrade import PAWL, call
 
 from lab.labs import LAB_COMMAND
 from pawl import open_session, status
-from pawl.app.rollback import RollbackSelection, find_rollback
+from pawl.app.rollback_selection import RollbackSelection, find_rollback
 from pawl.core.model.actions import UpgradeAddOns
 from pawl.core.model.actions.action import ComponentAction
 from pawl.core.model.facts import markers
@@ -121,8 +121,8 @@ def run_until(argv: list[str], step: str) -> None:
         raise subprocess.CalledProcessError(run.returncode, argv)
 
 
-def nearest_rollback(path: Path) -> RollbackSelection:
-    """Return the rollback path that `pawl rollback` would use now, and the run that it reverts."""
+def default_rollback(path: Path) -> RollbackSelection:
+    """Return the rollback that `pawl rollback` would use now, and the run that it reverts."""
 
     async def find() -> RollbackSelection:
         async with open_session(path) as session:
@@ -166,7 +166,7 @@ def roll_back(path: Path, name: str, selection: RollbackSelection, expected: Ver
     seconds = round(rollback_report.end - rollback_report.start)
     print_row(
         name,
-        selection.selected.option.path.name,
+        selection.request.command,
         outcome,
         seconds,
         *user_impact(upgrade_report, rollback_report),
@@ -200,15 +200,9 @@ def upgrade_with_rollbacks(path: Path, after: re.Pattern[str]) -> bool:
         else:
             subprocess.run(argv, check=True, stdout=sys.stderr)
             return True
-        selection = nearest_rollback(path)
-        option, ids = selection.selected.option, ["", *(s.id for s in plan.steps)]
-        retained = [names[i] for i in ids[: ids.index(option.to_step) + 1] if i in names]
-        expected = versions_after[retained[-1] if retained else ""]
-        if "API servers keep their version" in option.path.description:
-            expected = expected | {
-                k: v for k, v in versions_after[name].items() if k[0] == "kube-apiserver"
-            }
-        if "etcd" not in option.path.description:
+        selection = default_rollback(path)
+        expected = versions_after[""]
+        if selection.plan and not selection.plan.target.etcd:
             expected = expected | {k: v for k, v in versions_after[name].items() if "etcd" in k[0]}
         if not roll_back(path, name, selection, expected):
             return False

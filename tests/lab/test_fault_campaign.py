@@ -108,7 +108,7 @@ def test_random_faults_violate_no_guarantee(lab: Lab, tmp_path: Path, seed: int)
             campaign.run("run", pawl.plan(*goal, approve=["plan"]))
             wait_until_healthy(lab)
             assert NEW_ETCD in cluster.etcd_versions().values()
-            campaign.run("rollback", "--to-step", "preflight", "--yes")
+            campaign.run("rollback", "--yes")
             assert_runs(cluster, OLD, old_etcd)
         if scenario in (UPGRADE, ETCD_ONLY):
             campaign.run("run", pawl.plan(*goal))

@@ -188,7 +188,7 @@ def test_configured_add_on_is_upgraded_and_rolled_back(kubeadm_lab: Lab, tmp_pat
         pawl.plan("--to", "1.36.0")
         pawl.run()
         assert images(cluster, "default", "app=agent") == {f"coredns:v{new}"}
-        pawl("rollback", "--yes", "--no-probe")
+        pawl("rollback", pawl.json("runs")[0]["run"], "--yes", "--no-probe")
         assert images(cluster, "default", "app=agent") == {f"coredns:v{old}"}
     finally:
         cluster.ssh("cp-1", *KUBECTL, "delete", "-f", "/root/agent.yaml")
@@ -251,8 +251,7 @@ def test_full_upgrade_that_is_killed_midway_loses_nothing(kubeadm_lab: Lab, tmp_
 
     add_ons = "k8s-app in (kube-proxy, kube-dns)"
     assert images(cluster, "kube-system", add_ons) == {"kube-proxy:v1.37.0", "coredns:v1.14.6"}
-    *_, kept = (s["id"] for s in pawl.steps if s["id"].startswith("control-plane/"))
-    pawl("rollback", "--to-step", kept, "--yes", "--no-probe")
+    pawl("rollback", "--to=1.36", "--only=nodes,add-ons", "--pool=default", "--yes", "--no-probe")
     assert images(cluster, "kube-system", add_ons) == {"kube-proxy:v1.36.0", "coredns:v1.14.2"}
     assert workers(pawl) == {"worker-1": "1.36.0", "worker-2": "1.36.0"}
 

@@ -103,7 +103,7 @@ def test_one_drain_upgrades_kubernetes_and_containerd_and_reboots(
     last = max(i for i, step in enumerate(pawl.steps) if step["action"].get("node"))
     node = pawl.steps[last]["action"]["node"]
     assert_runs_pods(cluster, node)
-    pawl("rollback", "--to-step", pawl.steps[last - 1]["id"], "--yes", "--no-probe")
+    pawl("rollback", "--to", OLD, "--node", node, "--yes", "--no-probe")
     assert node_versions(pawl) == dict.fromkeys(NODES, (NEW, CONTAINERD)) | {
         node: (OLD, old_containerd)
     }
@@ -147,5 +147,5 @@ def test_containerd_packages_are_installed_and_rolled_back(
     pawl.run()
     assert_installed(CONTAINERD)
 
-    pawl("rollback", "--to-step", "preflight", "--yes", "--no-probe")
+    pawl("rollback", pawl.json("runs")[0]["run"], "--yes", "--no-probe")
     assert_installed(containerd_version())

@@ -25,14 +25,14 @@ def test_snapshot_restore_rolls_back_a_finalized_control_plane(etcd_cluster: Clu
     assert api_server(cluster) == (NEW, NEW_MINOR)
     cluster.etcdctl("etcd-1", "put", KEY, "after")
 
-    words = ("rollback", run, "--to-step", backup, "--yes", "--no-probe")
+    words = ("rollback", run, "--restore", backup, "--yes", "--no-probe")
     assert "done: " in pawl(*words)  # reverts the controllers, and stages the old binaries
     assert api_server(cluster) == (NEW, NEW_MINOR)
     refused = pawl.ended(*words)
     assert refused.returncode == 2, refused
-    assert f" {run} --to-step {backup} --yes --allow-data-loss" in refused.stderr
+    assert f" {run} --restore {backup} --yes --allow-data-loss" in refused.stderr
 
-    output = pawl("rollback", run, "--to-step", backup, "--yes", "--allow-data-loss")
+    output = pawl("rollback", run, "--restore", backup, "--yes", "--allow-data-loss")
     assert "Restored and verified" in output
     eventually("the old API server serves", lambda: api_server(cluster) == (OLD, OLD_MINOR))
     assert cluster.etcdctl("etcd-2", "get", KEY, "--print-value-only") == "before"

@@ -105,7 +105,7 @@ def test_completed_upgrade_returns_to_3_4_with_every_write(
         user = cluster.api_user()
         before = take_census(user)
         with user:
-            print(pawl("rollback", "--yes", "--no-probe"))
+            print(pawl("rollback", "--etcd", DOWNGRADABLE, "--yes", "--no-probe"))
         assert running() == {(DOWNGRADABLE, "3.4.0")}
         assert not writer.lost()
         assert not lost_objects(before, take_census(user))

@@ -101,8 +101,7 @@ def test_worker_is_upgraded_rebooted_and_rolled_back(lab_maker: LabMaker, tmp_pa
         assert_vm_runs(cluster, NEW)
         after, measured = pawl.complete_status(), pawl.measured()
 
-        step = max(i for i, step in enumerate(pawl.steps) if step["action"].get("node") == VM)
-        pawl("rollback", "--to-step", pawl.steps[step - 1]["id"], "--yes", "--no-probe")
+        pawl("rollback", "--to", OLD, "--node", VM, "--yes", "--no-probe")
         assert_vm_runs(cluster, OLD)
 
     web = responses["web"]

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from pawl.app.helm_charts import with_charts
 from pawl.app.plan import Goal, plan, plan_with_state
-from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.add_ons import at_release
 from pawl.core.model.facts.workloads import HelmRelease
@@ -24,7 +23,6 @@ from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.virtual import run_virtual
 from support.sim.add_ons import CILIUM, with_add_ons
 from support.sim.harness import (
-    RUN,
     Crash,
     CrashAtEachEffect,
     build_plan,
@@ -33,7 +31,7 @@ from support.sim.harness import (
     run_plan,
     virtual,
 )
-from support.sim.rollback import KillAt
+from support.sim.rollback import KillAt, planned_rollback
 
 RELEASES = {
     "cilium": "1.16.5 1.17.1 1.17.9 1.18.3 1.19.4 1.20.2",
@@ -151,9 +149,8 @@ async def test_rollback_reverts_one_minor_version_at_a_time_and_keeps_longhorn()
             await run_plan(cluster, upgrade, hook=crash, holder=f"process-{process}")
             break
     session = cluster.session("back")
-    options = await find_rollback_options(session, RUN)
-    back = (await prepare_rollback(options, session, "preflight")).plan
-    assert back is not None
+    back = await planned_rollback(session)
+    assert any(f.code == "PAWL-B010" and "longhorn" in f.subject for f in back.findings)
     assert (await run_plan(cluster, back, holder="back", run="run-back")).outcome == "done"
     assert installed(cluster) == ["1.17.9", "1.18.3", "1.8.2", "1.17.9", "1.16.5"]
 

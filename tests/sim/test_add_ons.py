@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from pawl.app.plan import Goal
 from pawl.app.plan import plan as compute_plan
-from pawl.app.rollback_paths import find_rollback_options, plan_node_rollback, prepare_rollback
+from pawl.app.rollback import plan_node_rollback
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.add_ons import KUBE_PROXY, at_release, name_of, release_of
 from pawl.core.model.facts.cluster import ClusterState
@@ -33,6 +33,7 @@ from support.sim.harness import (
     versions,
     virtual,
 )
+from support.sim.rollback import planned_rollback, roll_back
 
 TARGET = Target(kubernetes="1.37.0")
 
@@ -48,15 +49,6 @@ def releases(cluster: SimCluster) -> dict[str, str]:
 
 def install_step_ids(plan: Plan) -> list[str]:
     return [s.id for s in plan.steps if s.action.kind == "install-add-on"]
-
-
-async def roll_back(cluster: SimCluster) -> Plan:
-    session = cluster.session("back")
-    back = (await prepare_rollback(await find_rollback_options(session, RUN), session)).plan
-    assert back is not None
-    result = await run_plan(cluster, back, holder="back", run="run-back")
-    assert result.outcome == "done", result.why
-    return back
 
 
 @virtual
@@ -167,8 +159,8 @@ async def test_kubeadm_add_ons_can_be_rolled_back_and_upgraded_again() -> None:
     before = releases(cluster)
     cluster.world.add_ons[KUBE_PROXY].broken.add("1.37.0")
     assert (await run_plan(cluster, build_plan(cluster, TARGET))).outcome == "failed"
-    back = await roll_back(cluster)
-    assert render.describe_target(back) == "kube-proxy -> previous image, coredns -> previous image"
+    back = await roll_back(cluster, only=("add-ons",))
+    assert "kube-proxy -> 1.36.0, coredns -> 1.14.2" in render.describe_target(back)
     assert releases(cluster) == before
     cluster.world.add_ons[KUBE_PROXY].broken.clear()
     assert (await run_plan(cluster, build_plan(cluster, TARGET), run="run-2")).outcome == "done"
@@ -205,7 +197,7 @@ async def test_node_rollback_includes_kubeadm_workers() -> None:
     cluster = small_cluster()
     assert (await run_plan(cluster, build_plan(cluster, TARGET))).outcome == "done"
     session = cluster.session("back")
-    back = await plan_node_rollback(await find_rollback_options(session, RUN), session)
+    back = await plan_node_rollback(session, RUN)
     assert {s.action.node for s in back.steps} == {"", "worker-1", "worker-2"}
 
 
@@ -214,7 +206,7 @@ async def test_node_rollback_reverts_only_the_last_add_on() -> None:
     cluster = small_cluster(INGRESS)
     assert (await run_plan(cluster, build_plan(cluster, TARGET))).outcome == "done"
     session = cluster.session("back")
-    back = await plan_node_rollback(await find_rollback_options(session, RUN), session)
+    back = await plan_node_rollback(session, RUN)
     assert [s.id for s in back.steps] == [
         f"rollback/add-ons/ingress-{OLD}/install",
         "rollback/verify",
@@ -298,9 +290,7 @@ async def test_missed_add_on_version_is_installed_first_and_rolled_back_last() -
     assert (await run_plan(cluster, build_plan(cluster, TARGET), wait=False)).outcome == "paused"
     assert releases(cluster) == {**before, "ccm": "1.36.1", "cilium": "1.19.0"}
     session = cluster.session("back")
-    options = await find_rollback_options(session, RUN)
-    back = (await prepare_rollback(options, session, "preflight")).plan
-    assert back is not None
+    back = await planned_rollback(session)
     names = [s.id.split("/")[2] for s in back.steps[-5:-1]]
     assert names == ["1.36.0", "cilium-1.18.0", f"cilium-{OLD}", f"ccm-{OLD}"]
     result = await run_plan(cluster, back, holder="back", run="run-back")

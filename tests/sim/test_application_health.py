@@ -31,7 +31,7 @@ from pawl.core.model.events import (
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import SoakConfig, TimeoutConfig
 from pawl.core.model.settings.probes import ProbesConfig, ServiceProbe
-from pawl.core.planning.rollback.paths import rollback_advice
+from pawl.core.planning.rollback.advice import rollback_advice
 from pawl.core.report.incidents import incidents
 from pawl.core.report.report import build
 from pawl.simulator.cluster import SimCluster
@@ -113,7 +113,7 @@ async def test_cni_upgrade_that_breaks_an_api_service_pauses_and_can_be_rolled_b
     assert f"APIService/{METRICS} is unavailable (FailedDiscoveryCheck)" in result.why
     assert "A rollback is available" in result.why
     cluster.world.later(5, lambda: fail(cluster))
-    await roll_back(cluster, plan)
+    await roll_back(cluster)
     assert [o.ended for o in outages(cluster.journal.events("run-back"))] == [None, None]
 
 

@@ -5,17 +5,18 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.rollback_paths import find_rollback_options
 from pawl.core.engine.run_journal import RunListener, read_run_state
 from pawl.core.engine.runner import StopRequest
 from pawl.core.model import backup
 from pawl.core.model.actions import BackupEtcd
+from pawl.core.model.errors import Refused
 from pawl.core.model.events import AnyEvent, Backup, BackupRecord, StepDone
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import BackupConfig, PolicyConfig, SoakConfig
 from pawl.core.model.version import Minor
 from pawl.simulator.cluster import SimCluster
 from support.sim.harness import RUN, approve, build_plan, run_plan, virtual
+from support.sim.rollback import follow_rollback, offered_rollbacks
 
 SOAK = SoakConfig(etcd=20.0, control_plane=20.0, node=10.0)
 FAST_POLICY = PolicyConfig(approvals=(), soak=SOAK)
@@ -98,10 +99,11 @@ async def test_missing_snapshot_is_reported_and_not_offered_for_rollback() -> No
     cluster = SimCluster(policy=FAST_POLICY)
     plan = build_plan(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
     assert (await run_plan(cluster, plan)).outcome == "done"
+    default, restore = await offered_rollbacks(cluster)
     cluster.world.etcd.snapshots.clear()
-    found = await find_rollback_options(cluster.session(), RUN)
-    assert [w.path.name for w in found.paths] == ["previous-minor"]
-    assert "backup-before-control-plane-finalize" in found.missing_snapshots[0]
+    assert await offered_rollbacks(cluster) == [default]
+    with pytest.raises(Refused, match=r"no snapshot from step .*backup-before-control-plane"):
+        await follow_rollback(cluster, restore)
 
 
 def test_expired_backups_exclude_those_of_unfinished_runs() -> None:

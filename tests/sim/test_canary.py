@@ -10,7 +10,6 @@ import contextlib
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.engine.effects import Effect
 from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Plan, Target
@@ -29,8 +28,11 @@ from support.sim.harness import (
 from support.sim.rollback import (
     FAST_POLICY,
     crash_upgrade,
-    follow_rollback_path,
+    follow_rollback,
+    offered_rollbacks,
+    planned_rollback,
     running_components,
+    select_rollback,
 )
 
 TARGET = Target(kubernetes="1.31.0", only=("control-plane",))
@@ -63,13 +65,11 @@ async def test_plan_rollback_and_reports_state_that_the_rollback_is_best_effort(
     notes = build(plan, cluster.journal.events(RUN), None).notes
     assert len([note for note in notes if "best effort" in note]) == 2, "warning and rollback path"
 
-    found = await find_rollback_options(cluster.session(), RUN)
-    assert [way.path.name for way in found.paths] == ["best-effort", "snapshot"]
-    assert found.paths[1].to_step == f"{HOP}/backup-before-canary"
-    back = (await prepare_rollback(found, cluster.session())).plan
-    assert back is not None
+    _, restore = await offered_rollbacks(cluster)
+    assert restore.snapshot == f"{HOP}/backup-before-canary"
+    back = await planned_rollback(cluster.session())
     assert [f.code for f in back.findings] == ["PAWL-C029"]
-    assert found.paths[1].to_step in back.findings[0].remedy
+    assert "best effort" in back.findings[0].message
     assert (await run_plan(cluster, back, run="run-back")).outcome == "done"
     report = build(back, cluster.journal.events("run-back"), None)
     assert sum(r.before != r.after for r in report.inventory if r.kind == "API server") == 1
@@ -80,7 +80,7 @@ async def test_plan_rollback_and_reports_state_that_the_rollback_is_best_effort(
 async def test_plan_to_the_old_minor_refers_to_rollback() -> None:
     cluster = old_cluster()
     await with_canary(cluster)
-    with pytest.raises(Refused, match=r"PAWL-P005 .*`pawl rollback`"):
+    with pytest.raises(Refused, match=r"PAWL-P005 .*`pawl rollback --to 1.30.0`"):
         build_plan(cluster, replace(TARGET, kubernetes="1.30.0"))
 
 
@@ -91,19 +91,13 @@ async def test_snapshot_remains_available_if_the_old_binary_fails(kubeadm: bool)
     before = running_components(cluster.state())
     await with_canary(cluster)
     cluster.world.never_ready.add(("kube-apiserver@cp-1", "1.30.0"))
-    back = (
-        await prepare_rollback(
-            await find_rollback_options(cluster.session(), RUN), cluster.session()
-        )
-    ).plan
-    assert back is not None
+    back = await planned_rollback(cluster.session())
     assert (await run_plan(cluster, back, run="run-back")).outcome == "failed"
 
-    found = await find_rollback_options(cluster.session(), RUN)
-    snapshot = found.paths[-1]
-    assert (await prepare_rollback(found, cluster.session(), snapshot.to_step)).versions
+    *_, snapshot = await offered_rollbacks(cluster)
+    assert (await select_rollback(cluster.session(), snapshot=snapshot.snapshot)).restore
     cluster.world.never_ready.clear()
-    assert await follow_rollback_path(cluster, found, snapshot) == before
+    assert await follow_rollback(cluster, snapshot) == before
 
 
 @virtual
@@ -126,10 +120,10 @@ async def test_unhealthy_canary_stops_the_run_before_the_second_api_server() -> 
 async def test_both_snapshots_are_offered_after_the_point_of_no_return() -> None:
     cluster = old_cluster()
     await crash_upgrade(cluster, TARGET, f"{HOP}/upgrade/cp-2", "enable-balancer")
-    _, newer, older = (await find_rollback_options(cluster.session(), RUN)).paths
-    assert newer.to_step == f"{HOP}/backup-before-control-plane-finalize"
-    assert older.to_step == f"{HOP}/backup-before-canary"
-    assert ["canary's writes" in o.path.description for o in (newer, older)] == [True, False]
+    newer, older = (await select_rollback(cluster.session())).alternatives
+    assert newer.request.snapshot == f"{HOP}/backup-before-control-plane-finalize"
+    assert older.request.snapshot == f"{HOP}/backup-before-canary"
+    assert ["canary's writes" in o.purpose for o in (newer, older)] == [True, False]
 
 
 @LAYOUTS
@@ -142,13 +136,13 @@ async def test_every_offered_rollback_works_after_a_crash_within_a_step(
     cluster = old_cluster(kubeadm=kubeadm)
     before = running_components(cluster.state())
     await crash_upgrade(cluster, TARGET, f"{HOP}/upgrade/{host}", effect)
-    found = await find_rollback_options(cluster.session(), RUN)
-    assert found.paths
+    back = await planned_rollback(cluster.session())
     if host == "cp-2":
         still_old = effect in ("drain-balancer", "stop")
-        assert found.paths[0].path.name == ("best-effort" if still_old else "previous-minor")
-    for way in found.paths:
-        assert await follow_rollback_path(cluster.copy(), found, way) == before, way
+        assert back.origin
+        assert back.origin.from_minor == ("" if still_old else "1.31")
+    for request in await offered_rollbacks(cluster):
+        assert await follow_rollback(cluster.copy(), request) == before, request
 
 
 @LAYOUTS
@@ -157,12 +151,7 @@ async def test_best_effort_rollback_survives_a_crash_around_every_effect(kubeadm
     cluster = old_cluster(kubeadm=kubeadm)
     before = running_components(cluster.state())
     await with_canary(cluster)
-    back = (
-        await prepare_rollback(
-            await find_rollback_options(cluster.session(), RUN), cluster.session()
-        )
-    ).plan
-    assert back is not None
+    back = await planned_rollback(cluster.session())
     hook, result, attempts = CrashAtEachEffect(), None, 0
     while result is None:
         attempts += 1

@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from pawl.app.operator_commands import approve
 from pawl.app.plan import Goal, plan
-from pawl.app.rollback import find_rollback, run_rollback
+from pawl.app.rollback import run_rollback
+from pawl.app.rollback_selection import find_rollback
 from pawl.app.run import run
 from pawl.core.decision import dead_workers
 from pawl.core.engine.run_journal import read_run_state
@@ -290,7 +291,7 @@ async def test_nodes_roll_back_while_a_skipped_worker_is_down() -> None:
     power_off("worker-3")(cluster.world)
     result = await run(session, upgrade.digest)
     assert result.done
-    back = (await find_rollback(session)).selected.plan
+    back = (await find_rollback(session)).plan
     assert back is not None
     assert (await run_rollback(session, result.run, back, by="ana")).done
     assert outdated(cluster) == set(cluster.world.nodes)

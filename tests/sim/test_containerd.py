@@ -8,7 +8,6 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.plan import Goal, plan
-from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.model.events import Rollback, of_type
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target
@@ -183,14 +182,10 @@ async def test_rollback_of_one_node_reverts_its_kubelet_and_then_its_containerd(
     await complete(cluster, upgrade)
     last = [s for s in upgrade.steps if s.action.node][-1]
     assert f"containerd is rolled back to {OLD}" in last.rollback.description
-    kept, node = upgrade.steps[upgrade.steps.index(last) - 1], last.action.node
+    node = last.action.node
     del cluster.world.changes[:]
 
-    session = cluster.session("back")
-    prepared = await prepare_rollback(await find_rollback_options(session, RUN), session, kept.id)
-    assert prepared.plan is not None
-    result = await run_plan(cluster, prepared.plan, holder="back", run="run-back")
-    assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+    await roll_back(cluster, only=("nodes",), nodes=(node,))
     assert runtimes(cluster) == dict.fromkeys(cluster.world.nodes, NEW) | {node: OLD}
     switches = [c.target for c in cluster.world.changes if c.verb == "switch"]
     assert switches == [f"{node}/kubelet to 1.36.0", f"{node}/containerd to {OLD}"]
@@ -207,12 +202,11 @@ async def test_rollback_after_a_crash_restores_the_node(
 ) -> None:
     cluster = make_cluster(kubeadm=target is ALONE)
     upgrade = await crash_upgrade(cluster, target, step, effect)
-    first = next(i for i, s in enumerate(upgrade.steps) if s.id.startswith(step))
     if effect == "stop":  # Nothing has changed yet, so there is nothing to roll back.
         request_abort(cluster)
         assert (await run_plan(cluster, upgrade)).outcome == "aborted"
     else:
-        await roll_back(cluster, upgrade, upgrade.steps[first - 1].id)
+        await roll_back(cluster, only=("nodes",))
         assert set(runtimes(cluster).values()) == {OLD}
     assert runtimes(cluster)
     assert not any(node.unschedulable for node in cluster.state().nodes)

@@ -95,7 +95,7 @@ def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Pa
     assert versions(tmp_path) == ({NEW}, {NEW})
     assert "could not be measured" in pawl(tmp_path, "report", code=3)
     assert f"API servers   3 on {OLD}\n" in pawl(tmp_path, "rollback")
-    workers = ("rollback", "--to-step", f"control-plane/{NEW}/finalized/soak")
+    workers = ("rollback", "--to", OLD, "--pool", "default")
     preview = pawl(tmp_path, *workers)
     assert "shop/StatefulSet/redis (about" in preview
     assert f"API servers   3 on {NEW}\n" in preview
@@ -167,9 +167,7 @@ def test_maintenance_is_not_mistaken_for_the_upgrade_before_it(sandbox: Path) ->
     report = pawl(sandbox, "report", code=3)
     assert "maintenance (etcd defragmentation)" in report
     assert "The maintenance completed" in report
-    refusal = pawl(sandbox, "rollback", code=2)
-    assert f"pawl rollback {upgrade}" in refusal
-    assert "pawl runs abort" not in refusal
+    assert f"come from run {upgrade}" in pawl(sandbox, "rollback")
 
 
 def test_blocked_drain_scenario_reports_the_pdb_before_the_run(tmp_path: Path) -> None:

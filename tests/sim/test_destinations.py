@@ -159,10 +159,10 @@ async def test_last_pod_needs_its_image_or_an_acceptance(
 @virtual
 async def test_rollback_needs_an_acceptance_for_untested_images(change: str) -> None:
     cluster = with_database()
-    await complete(cluster, plan := plan_for(cluster, change))
+    await complete(cluster, plan_for(cluster, change))
     nodes = (f"{name}-{n}" for name in ("worker", "default-new") for n in range(1, 5))
     cluster.world.pods.image_pulls = dict.fromkeys(nodes, Unknown("no test pod is admitted"))
-    back = rollback_plan_for(cluster, plan)
+    back = rollback_plan_for(cluster)
     assert "could not confirm" in (await run_plan(cluster, back, run="back")).why
     accept_regressions(cluster.session(), "back", by="ana", why="The image is cached.")
     cluster.journal.append(Resumed(at=0.0, run="back", by="ana"))

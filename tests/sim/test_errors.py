@@ -108,7 +108,7 @@ async def test_rollback_uncordons_a_node_that_was_drained_but_not_changed() -> N
     effect = Effect(step=step.id, name="stop", target=f"{step.action.host}/kubelet")
     await run_plan(cluster, plan, hook=PermanentError(effect, "rejected"))
     assert leftovers(cluster) == {f"node {step.action.node} is cordoned"}
-    await roll_back(cluster, plan)
+    await roll_back(cluster)
     assert history(cluster, step.action.host)[-3:] == [
         "before_uncordon",
         "uncordon",

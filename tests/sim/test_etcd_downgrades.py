@@ -12,9 +12,10 @@ from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting
 from pawl.core.model.plan import Target
 from pawl.core.planning.planner import plan
 from pawl.simulator.cluster import SimCluster
-from support.sim.group_runs import At, complete, kill, roll_back
+from support.sim.group_runs import At, complete, kill
 from support.sim.groups import POLICY, assert_settled, grouped
 from support.sim.harness import Crash, CrashAtEachEffect, build_plan, run_plan, versions, virtual
+from support.sim.rollback import roll_back
 
 FLAG = "--next-cluster-version-compatible"
 OLD, NEW = "3.4.37", "3.5.33"
@@ -30,7 +31,7 @@ async def test_completed_upgrade_to_3_5_is_rolled_back_and_repeated(kubeadm: boo
     cluster = SimCluster(kubeadm=kubeadm, etcd_version=OLD, policy=POLICY)
     upgrade = build_plan(cluster, Target(etcd=NEW))
     await complete(cluster, upgrade)
-    await roll_back(cluster, upgrade)
+    await roll_back(cluster)
     assert (versions(cluster)["etcd"], members_with_flag(cluster)) == ({OLD}, 3)
     await complete(cluster, build_plan(cluster, Target(etcd=NEW)), "run-again")
     assert (versions(cluster)["etcd"], members_with_flag(cluster)) == ({NEW}, 0)
@@ -78,7 +79,7 @@ async def test_completed_upgrade_of_a_group_is_rolled_back(old: str, new: str) -
     cluster = grouped("etcd", etcd_version=old)
     upgrade = build_plan(cluster, Target(etcd=new))
     await complete(cluster, upgrade)
-    rollback = await roll_back(cluster, upgrade)
+    rollback = await roll_back(cluster)
     assert any(FLAG in f.message and "template" in f.remedy for f in rollback.findings) == (
         old == OLD
     )
@@ -95,7 +96,7 @@ async def test_interrupted_downgrade_of_a_group_is_rolled_back(old: str, new: st
     downgrade = build_plan(cluster, Target(etcd=old))
     with pytest.raises(Crash):
         await run_plan(cluster, downgrade, hook=At("after", "retire-machine", kill, nth=2))
-    await roll_back(cluster, downgrade)
+    await roll_back(cluster)
     assert versions(cluster)["etcd"] == {new}
     assert not any(m.downgrade_target for m in cluster.state().members)
     assert_settled(cluster)

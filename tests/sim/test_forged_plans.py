@@ -15,7 +15,8 @@ from msgspec.structs import replace
 from pawl.app.operator_commands import approve
 from pawl.app.plan import Goal, plan
 from pawl.app.progress import RunResult
-from pawl.app.rollback import find_rollback, run_rollback
+from pawl.app.rollback import run_rollback
+from pawl.app.rollback_selection import find_rollback
 from pawl.app.run import abort, run
 from pawl.core.adapters.store.entries import decode_event
 from pawl.core.decision.approvals import approval_names
@@ -29,6 +30,7 @@ from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.model.waivers import Waiver
 from pawl.simulator.cluster import SimCluster
 from support.sim.harness import Crash, EffectRecorder, build_plan, versions, virtual
+from support.sim.rollback import planned_rollback
 
 POLICY = PolicyConfig(soak=SoakConfig(etcd=10.0, control_plane=10.0, node=10.0))
 ETCD = Goal(etcd="3.6.14", only=("etcd",))
@@ -163,8 +165,8 @@ async def test_run_resumes_elsewhere_after_a_forged_plan_was_put_into_its_journa
     cluster.journal.append(RunStarted(at=0.0, run=run_id, plan=forged.digest, operator="x"))
     with pytest.raises(Refused, match="PAWL-P006"):
         await run(cluster.session(), run_id, wait=False)
-    with pytest.raises(Refused, match="PAWL-P006"):
-        await find_rollback(cluster.session(), run_id)
+    back = await planned_rollback(cluster.session(), run_id)
+    assert not any(row.released for row in back.binaries), "the forged checksums are not used"
     assert (await run(cluster.session(), original.digest, wait=False)).done
     assert versions(cluster)["etcd"] == {"3.6.14"}
 
@@ -198,7 +200,7 @@ async def test_stored_rollback_plan_is_verified() -> None:
     original = await plan(cluster.session(), ETCD)
     approve(cluster.session(), original, by="ana")
     await run(cluster.session(), original.digest, wait=False)  # up to the point of no return
-    back = (await find_rollback(cluster.session())).selected.plan
+    back = (await find_rollback(cluster.session())).plan
     assert back is not None
     for forged in (without(back, BackupEtcd), other_checksums(back, released=False)):
         with pytest.raises(Refused, match="PAWL-P006"):
@@ -220,7 +222,7 @@ async def test_approvals_end_with_their_run(end: str) -> None:
     elif end == "done":
         assert (await run(session, run_id)).done
     else:
-        back = (await find_rollback(session)).selected.plan
+        back = (await find_rollback(session)).plan
         assert back is not None
         if end == "rollback":
             assert (await run_rollback(session, run_id, back, by="ana")).done
@@ -239,7 +241,7 @@ async def test_plan_that_was_rolled_back_is_verified_again() -> None:
     cluster = new_cluster()
     original, session = await crashed(cluster), cluster.session()
     (run_id,) = cluster.journal.runs()
-    back = (await find_rollback(session)).selected.plan
+    back = (await find_rollback(session)).plan
     assert back is not None
     assert (await run_rollback(session, run_id, back, by="ana")).done
     cluster.config = replace(cluster.config, policy=replace(POLICY, soak=SoakConfig(etcd=600.0)))

@@ -12,7 +12,6 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.decision.dead_workers import deleted_workers
 from pawl.core.engine.effects import Effect, NoHook
 from pawl.core.model.errors import Refused, StepFailed
@@ -30,10 +29,9 @@ from support.sim.aws import AwsCluster
 from support.sim.clusters import prepare_node_upgrade, with_deployments
 from support.sim.errors import SMALL
 from support.sim.gate_sweep import Intercepted, distort, sweep
-from support.sim.group_runs import At, abort, changes, complete, roll_back, target_for
+from support.sim.group_runs import At, abort, changes, complete, target_for
 from support.sim.groups import assert_settled, grouped
 from support.sim.harness import (
-    RUN,
     build_plan,
     pause,
     plan_with_drain_forecast,
@@ -41,6 +39,7 @@ from support.sim.harness import (
     run_plan,
     virtual,
 )
+from support.sim.rollback import planned_rollback, roll_back
 
 WORKERS = target_for("worker")
 OPT_OUT = "karpenter.sh/do-not-disrupt"
@@ -229,7 +228,7 @@ async def test_waiver_permits_evictions_in_the_run_and_its_rollback() -> None:
     plan = plan_with_drain_forecast(cluster, WORKERS, waivers=(waiver,))
     await complete(cluster, plan)
     opt_out()
-    await roll_back(cluster, plan)
+    await roll_back(cluster)
 
 
 @virtual
@@ -313,7 +312,7 @@ async def test_rollback_stops_at_a_new_blocker_until_the_suggested_waiver_exists
     cluster = with_deployments(Deployment("shop", "batch", 3), pace=Pace())
     await complete(cluster, build_plan(cluster, prepare_node_upgrade(cluster)))
     session, evicted = cluster.session(), changes(cluster, "evict")
-    plan = (await prepare_rollback(await find_rollback_options(session, RUN), session)).plan
+    plan = await planned_rollback(session)
     for pod in cluster.world.pods.pods.values():
         pod.kept = OPT_OUT * (code == "PAWL-W111")
     cluster.world.pods.unread = (Unread(source="StatefulSet", why="403"),) * (code == "PAWL-W000")

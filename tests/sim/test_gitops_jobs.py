@@ -17,7 +17,8 @@ from pawl.app import operator_commands
 from pawl.app.gitops.applying import apply_merged
 from pawl.app.gitops.desired_plan import plan_for_versions
 from pawl.app.gitops.proposing import propose
-from pawl.app.rollback import find_rollback, run_rollback
+from pawl.app.rollback import run_rollback
+from pawl.app.rollback_selection import find_rollback
 from pawl.app.run import abort, run
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import Approved, StepDone
@@ -277,10 +278,10 @@ async def test_interrupted_rollback_is_completed_by_the_next_job(tmp_path: Path)
         await jobs.run_job()
     session = jobs.session()
     found = await find_rollback(session)
-    assert found.selected.plan
+    assert found.plan
     jobs.crash_at("before", "retire", "etcd-2")
     with jobs.killed():
-        await run_rollback(session, found.run, found.selected.plan, by="ana")
+        await run_rollback(session, found.run, found.plan, by="ana")
     with pytest.raises(Refused, match="rolled back this upgrade"):
         await jobs.run_job()
     assert jobs.versions == {"3.5.33"}

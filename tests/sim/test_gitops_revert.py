@@ -56,8 +56,6 @@ async def test_revert_needs_no_journal_and_includes_later_patches(
     await dev.job(NEW)
     await dev.job("1.37.1")
     dev.cluster.journal = MemoryJournal()
-    with pytest.raises(Refused, match=f"A rollback returns to {OLD}"):
-        await dev.job("1.36.1")
     assert await dev.job(OLD) == {OLD}
 
 

@@ -15,7 +15,7 @@ from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.simulator.cluster import SimCluster, SimLock
 from pawl.simulator.journal import MemoryJournal
 from support.groups import ALL_ROLES
-from support.sim.group_runs import At, abort, changes, complete, kill, roll_back, target_for
+from support.sim.group_runs import At, abort, changes, complete, kill, target_for
 from support.sim.groups import POLICY, assert_settled, grouped
 from support.sim.harness import (
     Crash,
@@ -26,6 +26,7 @@ from support.sim.harness import (
     versions,
     virtual,
 )
+from support.sim.rollback import roll_back
 
 SURGING = ["control-plane", "worker"]
 WORKERS = target_for("worker")
@@ -105,7 +106,7 @@ async def test_failed_canary_without_a_surge_is_replaced_again(
         resume(cluster)
         await complete(cluster, plan)
     elif remedy == "rollback":
-        await roll_back(cluster, plan)
+        await roll_back(cluster)
     else:
         await abort(cluster, plan)
         await complete(cluster, build_plan(cluster, target_for(role)), "run-2")

@@ -6,16 +6,15 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
-from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.kubernetes.pods import SimNode
 from support.sim.aws import AwsCluster
 from support.sim.errors import SMALL
-from support.sim.group_runs import At, abort, changes, complete, kill, roll_back, target_for
+from support.sim.group_runs import At, abort, changes, complete, kill, target_for
 from support.sim.groups import assert_settled, grouped
-from support.sim.harness import RUN, Crash, build_plan, pause, resume, run_plan, versions, virtual
+from support.sim.harness import Crash, build_plan, pause, resume, run_plan, versions, virtual
+from support.sim.rollback import roll_back, rollback_plan_for
 
 WORKERS = target_for("worker")
 
@@ -35,7 +34,7 @@ async def test_group_whose_only_worker_never_joins_is_rolled_back(resumes: bool)
         resume(cluster)
         assert "has only 0 of 1 machines" in (await run_plan(cluster, plan)).why
     group.boots = True
-    await roll_back(cluster, plan)
+    await roll_back(cluster)
     assert versions(cluster) == before
     assert_settled(cluster, 1)
 
@@ -62,8 +61,7 @@ async def test_empty_group_of_another_account_is_not_changed() -> None:
     resume(cluster)
     await complete(cluster, plan)
     group.identity = "account-2"
-    view = read_run_state(cluster.journal, RUN)
-    rollback = plan_rollback(plan, view, cluster.state(), cluster.config)
+    rollback = rollback_plan_for(cluster, plan)
     assert "no longer account-1" in (await run_plan(cluster, rollback, run="back")).why
     assert empty.version == group.version == "1.36.1"
 

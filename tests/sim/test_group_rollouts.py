@@ -10,14 +10,12 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.core.engine.effects import Effect
-from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.events import StepDone
 from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.hooks import HookConfig
 from pawl.core.model.settings.policy import LimitConfig
-from pawl.core.planning.rollback.paths import available_rollbacks
 from pawl.core.report.report import etcd_rounds
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.dry_run import simulate_run
@@ -25,7 +23,7 @@ from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.virtual import run_virtual
 from support.sampling import full, strided
-from support.sim.group_runs import At, abort, changes, complete, kill, roll_back, target_for
+from support.sim.group_runs import At, abort, changes, complete, kill, target_for
 from support.sim.groups import POLICY, assert_settled, grouped
 from support.sim.harness import (
     FULL_UPGRADE,
@@ -41,6 +39,7 @@ from support.sim.harness import (
     versions,
     virtual,
 )
+from support.sim.rollback import offered_rollbacks, roll_back
 
 SHAPES = [("etcd", False), *itertools.product(("control-plane", "worker"), (True, False))]
 
@@ -224,7 +223,7 @@ async def test_other_run_settles_a_canary_that_was_killed_at_any_effect(
         if recovery == "abort":
             await abort(cluster, plan)
         elif recovery == "rollback":
-            await roll_back(cluster, plan)
+            await roll_back(cluster)
             assert versions(cluster) == before
         else:
             cluster.journal = MemoryJournal()
@@ -240,10 +239,10 @@ async def test_partly_replaced_control_plane_can_be_rolled_back(replaced: int, p
     plan = build_plan(cluster, Target(kubernetes="1.37.0"))
     with pytest.raises(Crash):
         await run_plan(cluster, plan, hook=At("before", "hold-group", kill, nth=replaced + 1))
-    paths = available_rollbacks(plan, read_run_state(cluster.journal, RUN), cluster.state())
-    assert paths[0].path.name == path
-    assert paths[-1].restores
-    assert [f.code for f in (await roll_back(cluster, plan)).findings] == ["PAWL-C029"]
+    assert (await offered_rollbacks(cluster))[-1].snapshot
+    (warning,) = (await roll_back(cluster)).findings
+    assert warning.code == "PAWL-C029"
+    assert ("best effort" in warning.message) == (path == "best-effort")
     assert changes(cluster, "publish") == ["control-plane 1.37.0", "control-plane 1.36.0"]
     assert versions(cluster)["kube-apiserver"] == {"1.36.0"}
     assert_settled(cluster)

@@ -14,7 +14,7 @@ from pawl.app.packs import OutcomeRecorder, record_outcomes, require_approved_fa
 from pawl.app.plan import Goal, plan_with_state
 from pawl.app.progress import Progress, RunResult
 from pawl.app.report import promotion_blocker
-from pawl.app.rollback_paths import RollbackOptions, find_rollback_options, plan_node_rollback
+from pawl.app.rollback import plan_node_rollback
 from pawl.core.engine.effects import Effect, EffectHook, NoHook
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.actions import Soak
@@ -351,8 +351,7 @@ async def test_only_nodes_are_rolled_back_after_a_failed_check() -> None:
     assert view.paused_by == "metric-checks"
     assert view.metric_checks is not None
     assert view.metric_checks.failed
-    found = await find_rollback_options(upgrade.cluster.session(), RUN)
-    back = await plan_node_rollback(found, upgrade.cluster.session())
+    back = await plan_node_rollback(upgrade.cluster.session(), RUN)
     assert {s.phase for s in back.steps} <= {"nodes", "verify"}
     session = upgrade.session("back")
     result = await run_plan(upgrade.cluster, back, run="run-back", session=session, holder="back")
@@ -362,11 +361,8 @@ async def test_only_nodes_are_rolled_back_after_a_failed_check() -> None:
     ]
     assert [e.blocking for e in started_checks] == [False], "checks must not block a rollback"
     assert upgrade.upgraded_node_count == 0
-    no_options = RollbackOptions(
-        plan=found.plan, view=found.view, state=found.state, paths=(), snapshots={}
-    )
     with pytest.raises(Refused, match="PAWL-P008 No node has been changed"):
-        await plan_node_rollback(no_options, upgrade.cluster.session())
+        await plan_node_rollback(upgrade.cluster.session(), RUN)
 
 
 @virtual

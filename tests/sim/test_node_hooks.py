@@ -176,7 +176,7 @@ async def test_rollback_runs_hooks_but_no_on_demand_hook_or_reboot() -> None:
     cluster.config = replace(cluster.config, policy=replace(cluster.config.policy, reboot="always"))
     plan = build_plan(cluster, replace(prepare_node_upgrade(cluster), hooks=("os-update",)))
     assert (await run_plan(cluster, plan)).outcome == "done"
-    await roll_back(cluster, plan)
+    await roll_back(cluster)
     assert history(cluster, "worker-1") == [*EVERYTHING, *DRAIN, "kubelet", *RETURN]
     variables = cluster.world.hook_variables["after_uncordon worker-1"]
     assert [variables[f"PAWL_{name}"] for name in ("OPERATION", "NODE", "TO_VERSION")] == [

@@ -8,7 +8,6 @@ from pawl.app.operator_commands import accept_regressions
 from pawl.app.plan import Goal
 from pawl.app.plan import plan as compute_plan
 from pawl.app.report import report_on
-from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.model.events import Aborted, NetworkBaseline, Resumed
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.plan import Plan, Target
@@ -20,6 +19,7 @@ from support.groups import replacing
 from support.sim.add_ons import CILIUM, with_add_ons
 from support.sim.harness import RUN, build_plan, resume, run_plan, virtual
 from support.sim.maintenance import cluster_with, cordoned
+from support.sim.rollback import planned_rollback
 
 ADD_ON_ONLY, IN_PLACE = Target(kubernetes="1.36.0"), Target(kubernetes="1.36.1")
 REPLACE = replacing(Target(kubernetes="1.36.1"))
@@ -56,10 +56,7 @@ def notes(cluster: SimCluster) -> list[str]:
 
 
 async def plan_rollback(cluster: SimCluster) -> Plan:
-    session = cluster.session("back")
-    plan = (await prepare_rollback(await find_rollback_options(session, RUN), session)).plan
-    assert plan is not None
-    return plan
+    return await planned_rollback(cluster.session())
 
 
 async def roll_back(cluster: SimCluster) -> None:

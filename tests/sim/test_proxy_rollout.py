@@ -7,7 +7,6 @@ from contextlib import suppress
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.events import Waiting
 from pawl.core.model.facts.add_ons import KUBE_PROXY, release_of
@@ -17,6 +16,7 @@ from pawl.simulator.cluster import SimCluster
 from support.sim.clusters import FAST_POLICY
 from support.sim.group_runs import At, changes
 from support.sim.harness import RUN, Crash, build_plan, run_plan, virtual
+from support.sim.rollback import planned_rollback
 
 TARGET = Target(kubernetes="1.36.1")
 
@@ -45,7 +45,7 @@ async def test_batches_respect_the_limit_and_zones_in_an_upgrade_and_its_rollbac
     ran = read_run_state(cluster.journal, RUN).step(step.id)
     assert ran.ended_at - ran.started_at == pytest.approx(step.seconds, rel=0.25)
     forward, session = batches(cluster), cluster.session("back")
-    back = (await prepare_rollback(await find_rollback_options(session, RUN), session)).plan
+    back = await planned_rollback(session)
     assert (await run_plan(cluster, back, run="back")).outcome == "done"
     assert release_of(cluster.state().add_on(KUBE_PROXY)) == "1.36.0"
     for rollout in (forward, batches(cluster)[len(forward) :]):

@@ -21,7 +21,6 @@ from pawl.app.operator_commands import approve
 from pawl.app.plan import Goal, plan
 from pawl.app.rehearse import Sandbox, rehearse
 from pawl.app.report import report_on
-from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.app.run import run
 from pawl.cli.commands.rehearse import offer_rehearsal
 from pawl.core.decision.rehearsal_policy import control_plane_hops
@@ -33,6 +32,7 @@ from pawl.core.model.plan import Plan, Target
 from pawl.core.model.rehearsal import ACCEPT_FAILURE, Rehearsal, Verdict
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.planning.rollback.paths import without_failed_rollbacks
+from pawl.core.planning.rollback.target import RollbackRequest
 from pawl.core.ports.artifacts import ArtifactProgress
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.report import html, markdown
@@ -46,7 +46,13 @@ from support.rehearsals import FAILED_ROLLBACK, INCONCLUSIVE, PASSED, store
 from support.sim import clusters
 from support.sim.gitops import Repo
 from support.sim.harness import RUN, build_plan, run_plan, virtual
-from support.sim.rollback import crash_upgrade, follow_rollback_path, running_components
+from support.sim.rollback import (
+    crash_upgrade,
+    follow_rollback,
+    planned_rollback,
+    roll_back,
+    running_components,
+)
 
 UPGRADE = Goal(kubernetes="1.37.0", only=("control-plane",))
 REQUIRED = replace(clusters.FAST_POLICY, require_rehearsal=True)
@@ -368,13 +374,11 @@ async def test_rollback_that_failed_in_the_rehearsal_is_not_offered() -> None:
     upgrade = await crash_upgrade(cluster, clusters.CONTROL_PLANE, "control-plane/", "start")
     session = cluster.session()
     await session.clock.sleep(60)
-    offered = (await find_rollback_options(session, RUN)).paths
-    assert [option.path.name for option in offered] == ["old-binary"]
+    await planned_rollback(session)
     store(cluster.journal, upgrade, FAILED_ROLLBACK)
-    options = await find_rollback_options(session, RUN)
-    assert options.paths == ()
-    with pytest.raises(Refused, match=r"failed in the plan's rehearsal.*pawl plan --to 1\.36\.0"):
-        await prepare_rollback(options, session)
+    with pytest.raises(Refused, match=r"plan's rehearsal.*\n +pawl rollback --to 1\.36\.0"):
+        await planned_rollback(session)
+    await planned_rollback(session, "", kubernetes="1.36.0")
     shown = {s.id: s.rollback.name for s in without_failed_rollbacks(upgrade, {"1.37.0"}).steps}
     base = "control-plane/1.37.0"
     assert [shown[f"{base}/{s}"] for s in ("upgrade/cp-1", "soak", "finalize/cp-1")] == [
@@ -391,9 +395,9 @@ async def test_failed_rehearsal_also_applies_after_finalization(kubeadm: bool) -
     upgrade = build_plan(cluster, Target(kubernetes="1.37.0"))
     assert (await run_plan(cluster, upgrade)).outcome == "done"
     store(cluster.journal, upgrade, FAILED_ROLLBACK)
-    options = await find_rollback_options(cluster.session(), RUN)
-    assert {option.path.name for option in options.paths} == {"old-binary", "snapshot"}
-    await follow_rollback_path(cluster, options, options.paths[-2])
+    with pytest.raises(Refused, match=r"(?s)plan's rehearsal.*--only nodes.*--restore"):
+        await planned_rollback(cluster.session())
+    await roll_back(cluster, only=("nodes",))
     servers = {v for name, _, v in running_components(cluster.state()) if name == "kube-apiserver"}
     assert servers == {"1.37.0 as 1.37"}
 
@@ -404,9 +408,11 @@ async def test_earlier_snapshot_remains_available_after_a_failed_rollback_rehear
     target = Target(kubernetes="1.37.0", etcd="3.6.14")
     upgrade = await crash_upgrade(cluster, target, "control-plane/", "enable-balancer")
     store(cluster.journal, upgrade, FAILED_ROLLBACK)
-    options = await find_rollback_options(cluster.session(), RUN)
-    assert [option.restores for option in options.paths] == [True]
-    await follow_rollback_path(cluster, options, options.paths[0])
+    with pytest.raises(Refused, match="--restore") as refused:
+        await planned_rollback(cluster.session())
+    await follow_rollback(
+        cluster, RollbackRequest(run=RUN, snapshot=str(refused.value).split()[-1])
+    )
     servers = {v for name, _, v in running_components(cluster.state()) if name == "kube-apiserver"}
     assert servers == {"1.36.0 as 1.36"}
 

@@ -7,13 +7,11 @@ from contextlib import suppress
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from pawl.app.plan import Goal, plan_with_state
-from pawl.app.rollback import find_rollback
-from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
+from pawl.app.rollback_selection import find_rollback
 from pawl.check.changelog.facts import ApiFacts
-from pawl.core.engine import upgrade_records
 from pawl.core.model.errors import Refused, Unreachable
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.facts.host_config import Document, HostUse, Setting
@@ -24,7 +22,7 @@ from pawl.core.model.settings.config import KubesprayConfig
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import EMULATION_FLOOR, KUBEADM_COREDNS
 from pawl.core.planning import overview
-from pawl.core.planning.rollback.paths import previous_version_path
+from pawl.core.planning.rollback.target import RollbackRequest
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.ports import SimWorkloads
@@ -38,7 +36,12 @@ from support.sim.harness import (
     versions,
     virtual,
 )
-from support.sim.rollback import FAST_POLICY, running_components
+from support.sim.rollback import (
+    FAST_POLICY,
+    offered_rollbacks,
+    planned_rollback,
+    running_components,
+)
 
 HOPS = {
     f"{layout} {minor}": (layout == "kubeadm", minor)
@@ -61,15 +64,8 @@ async def upgrade(cluster: SimCluster, to: str = "1.37.0", run: str = RUN, **mor
     await complete(cluster, build_plan(cluster, Target(kubernetes=to, **more)), run)
 
 
-async def rollback_plan(cluster: SimCluster, run: str = RUN, to_step: str = "") -> Plan:
-    found = await find_rollback_options(cluster.session(), run)
-    if not to_step:
-        path = previous_version_path(found.paths)
-        assert path is not None
-        to_step = path.to_step
-    plan = (await prepare_rollback(found, cluster.session(), to_step)).plan
-    assert plan is not None
-    return plan
+async def rollback_plan(cluster: SimCluster, run: str = RUN, **options: Any) -> Plan:
+    return await planned_rollback(cluster.session(), run, **options)
 
 
 @pytest.mark.parametrize("hop", sampled(HOPS, "kubeadm 1.33", "units 1.30"))
@@ -129,9 +125,8 @@ async def test_rollback_needs_no_journal_old_binaries_or_original_nodes(kubeadm:
         replace(h, name=host.name) if h.name == "worker-2" else h for h in cluster.config.hosts
     )
     cluster.config = replace(cluster.config, hosts=tuple(hosts))
-    with pytest.raises(Refused, match=f"upgraded again after 1.37.0.*pawl rollback {RUN}"):
-        await find_rollback(cluster.session())
-    plan = await rollback_plan(cluster, "")
+    assert (await rollback_plan(cluster, "")).target.kubernetes == "1.37.0"
+    plan = await rollback_plan(cluster, "", kubernetes="1.36")
     kinds = [s.action.kind for s in plan.steps]
     assert set(kinds[: kinds.count("stage-binaries")]) == {"stage-binaries"}
     await complete(cluster, plan, "back")
@@ -150,42 +145,25 @@ async def test_rollback_includes_the_changes_of_other_runs() -> None:
 
 
 @virtual
-async def test_rollback_can_stop_at_emulation() -> None:
-    cluster = small_cluster()
-    before = versions(cluster)
-    await upgrade(cluster)
-    plan = await rollback_plan(cluster, to_step="control-plane/1.37.0/point-of-no-return")
-    await complete(cluster, plan, "back")
-    assert versions(cluster) == before | {"kube-apiserver": {"1.37.0"}}
-
-
-@virtual
 async def test_two_minor_versions_are_refused_at_once_and_in_sequence() -> None:
     cluster = small_cluster(kubernetes="1.35.0")
     await upgrade(cluster, "1.36.0")
     await upgrade(cluster, "1.37.0", "second")
     with pytest.raises(Refused, match="only one minor version"):
-        await rollback_plan(cluster, to_step="preflight")
+        await rollback_plan(cluster)
     await complete(cluster, await rollback_plan(cluster, "second"), "back")
     with pytest.raises(Refused, match=r"minimum compatibility version is 1\.36"):
-        await rollback_plan(cluster, to_step="preflight")
+        await rollback_plan(cluster)
 
 
 @virtual
-async def test_untrusted_record_and_raised_compatibility_version_are_refused() -> None:
+async def test_raised_compatibility_version_is_refused() -> None:
     cluster = small_cluster()
     await upgrade(cluster)
     host = cluster.world.hosts["cp-1"]
     host.flags["kube-apiserver"] += ("--min-compatibility-version=kube=1.37",)
     with pytest.raises(Refused, match=r"minimum compatibility version is 1\.37"):
-        await rollback_plan(cluster, to_step="preflight")
-    for host in cluster.world.hosts.values():
-        host.plans.clear()
-    with pytest.raises(Refused, match="PAWL-P006"):
-        await rollback_plan(cluster, "")
-    cluster.world.records["pawl-upgrade-1.37"]["plan"] = "AAAA"
-    with pytest.raises(Refused, match="Cannot read the ConfigMap"):
-        await rollback_plan(cluster, "")
+        await rollback_plan(cluster)
 
 
 @virtual
@@ -247,19 +225,18 @@ async def test_every_rollback_that_drains_nodes_announces_its_downtime_and_data_
     await session.clock.sleep(60)
     upgrade, _ = await plan_with_state(session, Goal(kubernetes="1.37.0"))
     await complete(cluster, upgrade, RUN)
-    options = await find_rollback_options(session, RUN)
-    assert {"old-binary", "previous-minor", "snapshot"} <= {o.path.name for o in options.paths}
-    for option in options.paths:
-        plan = (await prepare_rollback(options, session, option.to_step)).plan
-        assert plan is not None
+    requests = await offered_rollbacks(cluster)
+    assert len(requests) == 3
+    for request in requests:
+        plan = await planned_rollback(session, **asdict(request))
         text = overview.text(plan)
         assert re.search(r"App downtime +shop/StatefulSet/redis \(about", text)
         (warning,) = (f for f in plan.findings if f.code == "PAWL-W113")
         assert warning.message.count("Predicted downtime") == 1
         assert warning.message in text
         assert "stores data in an emptyDir" in text
-        assert ("API servers unchanged" in text) == (option is options.paths[0])
-        assert ("Readiness check" in text) == (option.path.name == "previous-minor")
+        assert ("only nodes" in text) == (request is not requests[0])
+        assert ("Readiness check" in text) == (request is requests[0])
 
 
 @virtual
@@ -272,35 +249,8 @@ async def test_rollback_preview_names_the_workloads_that_it_could_not_read() -> 
     await upgrade(cluster)
     session = cluster.session()
     session.workloads = DeniedWorkloads(session.process)
-    options = await find_rollback_options(session, RUN)
-    path = previous_version_path(options.paths)
-    assert path is not None
-    plan = (await prepare_rollback(options, session, path.to_step)).plan
-    assert plan is not None
+    plan = await planned_rollback(session)
     assert "Not checked: drains (pods could not be read: denied)" in overview.text(plan)
-
-
-@virtual
-async def test_each_rollback_path_starts_with_a_different_sentence() -> None:
-    cluster = small_cluster()
-    await complete(cluster, build_plan(cluster, Target(kubernetes="1.37.0")), RUN)
-    paths = (await find_rollback_options(cluster.session(), RUN)).paths
-    openings = {option.path.description.split(". ")[0].rstrip(".") for option in paths}
-    assert len(openings) == len(paths) > 2
-
-
-@virtual
-async def test_record_of_another_version_or_with_unverifiable_images_is_refused() -> None:
-    cluster = small_cluster(kubeadm=True)
-    await upgrade(cluster)
-    kube, state, records = cluster.session().kube, cluster.state(), cluster.world.records
-    hosts = tuple(replace(host, ssh=False) for host in state.hosts)
-    with pytest.raises(Refused, match="no SSH access"):
-        await upgrade_records.read(kube, replace(state, hosts=hosts))
-    records["pawl-upgrade-1.38"] = records["pawl-upgrade-1.37"]
-    servers = tuple(replace(server, version="1.38.0") for server in state.api_servers)
-    with pytest.raises(Refused, match=r"does not upgrade to 1\.38"):
-        await upgrade_records.read(kube, replace(state, api_servers=servers))
 
 
 @virtual
@@ -330,12 +280,13 @@ async def test_lost_plan_record_can_be_restored() -> None:
     await upgrade(cluster)
     for host in cluster.world.hosts.values():
         host.plans.clear()
+    snapshot = (await offered_rollbacks(cluster))[-1].snapshot
     with pytest.raises(Refused) as refused:
-        await rollback_plan(cluster)
+        await rollback_plan(cluster, snapshot=snapshot)
     pattern = r"echo (\w+) > \S+\.plans'?/(\w+)` as root on ([\w-]+)"
     ((status, digest, name),) = re.findall(pattern, str(refused.value))
     cluster.world.hosts[name].plans[cluster.world.epoch_file, digest] = status
-    await rollback_plan(cluster)
+    await rollback_plan(cluster, snapshot=snapshot)
 
 
 @virtual
@@ -349,7 +300,7 @@ async def test_host_problems_block_only_an_unsafe_restart_after_finalization() -
     cluster.world.hosts["cp-1"].certificates = {"/pki/apiserver.crt": cluster.world.now - 1}
     with pytest.raises(Refused, match=r"has expired.*pawl check waive PAWL-B008"):
         await rollback_plan(cluster)
-    patch = await rollback_plan(cluster, "patch", "preflight")
+    patch = await rollback_plan(cluster, "patch")
     assert {f.code for f in patch.findings if not f.is_blocking} == {"PAWL-H003", "PAWL-H004"}
     assert any("The rollback will stop" in f.message for f in patch.findings)
 
@@ -368,7 +319,7 @@ async def test_settings_of_the_kube_proxy_daemonset_are_checked() -> None:
 
         session: Any = cluster.session()
         session.api_facts = api_facts
-        await find_rollback(session, RUN)
+        await find_rollback(session, RollbackRequest(run=RUN))
 
     await check({"mode": "nftables", "featureGates.NFTablesProxyMode": "true"})
     with pytest.raises(Refused, match=r"(?s)B004.*gate ImageVolume.*B004.*nftables mode"):
@@ -390,4 +341,4 @@ async def test_new_feature_gate_in_the_kubelet_config_map_blocks_the_rollback() 
     session: Any = cluster.session()
     session.api_facts = api_facts
     with pytest.raises(Refused, match=r"B004.*gate ImageVolume.*new nodes will fail to join"):
-        await find_rollback(session, RUN)
+        await find_rollback(session, RollbackRequest(run=RUN))

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
-import msgspec
 import pytest
 
-from pawl.app.rollback_paths import find_rollback_options
 from pawl.core.engine.checksums import collect_checksums
 from pawl.core.engine.run_journal import RunListener, read_run_state
 from pawl.core.engine.runner import StopRequest
+from pawl.core.model.errors import Refused
 from pawl.core.model.events import AnyEvent, StepDone
 from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.planning.planner import plan as make_plan
-from pawl.core.planning.rollback.paths import NOTHING
+from pawl.core.planning.rollback.target import RollbackRequest
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.dry_run import simulate_cluster
 from pawl.simulator.machine import SimHost
@@ -27,7 +27,12 @@ from support.sampling import sampled
 from support.sim.add_ons import CILIUM, INGRESS, with_add_ons
 from support.sim.groups import apply_groups
 from support.sim.harness import RUN, run_plan, virtual
-from support.sim.rollback import Components, follow_rollback_path, running_components
+from support.sim.rollback import (
+    Components,
+    follow_rollback,
+    offered_rollbacks,
+    running_components,
+)
 
 FAST_POLICY = PolicyConfig(approvals=(), soak=SoakConfig(etcd=20.0, control_plane=20.0, node=10.0))
 RELEASES = {f"1.{m}": f"1.{m}.0" for m in range(24, 38)} | {"3.5": "3.5.33", "3.6": "3.6.14"}
@@ -144,6 +149,43 @@ def before_part(plan: Plan, step: str) -> str:
     return ids[next(i for i, name in enumerate(ids) if name.startswith(f"{part}/")) - 1]
 
 
+def expected_versions(
+    cluster: SimCluster, plan: Plan, request: RollbackRequest, after: dict[str, Components]
+) -> Components:
+    """Return the components after a rollback. `after` has those after each completed step."""
+    *_, now = after.values()
+    servers = [
+        s.id for s in plan.steps if s.id in after and s.action.leaves_balancer(cluster.state())
+    ]
+    hops = [step.split("/")[1] for step in servers if step.startswith("control-plane/")]
+    expected = after[""]
+    if request.snapshot:
+        expected = after[before_part(plan, request.snapshot)]
+    elif len(set(hops)) > 1:  # Only the last minor version is reverted.
+        expected = after[before_part(plan, f"control-plane/{hops[-1]}/")]
+    release = min(v.split()[0] for name, _, v in expected if name == "kube-apiserver")
+    # A node that has skipped a minor version returns to the release of the API servers.
+    expected = {
+        (name, host, release if name in WORKER and (name, host, v) not in now else v)
+        for name, host, v in expected
+    }
+    if request.only:
+        for name in ("etcd", *CONTROL_PLANE):
+            expected = with_versions_of(name, expected, now)
+        return {r for r in expected if r[1] != CILIUM.workload} | {
+            r for r in now if r[1] == CILIUM.workload
+        }
+    if request.snapshot:
+        return expected
+    members = [{v for name, _, v in state if name == "etcd"} for state in after.values()]
+    lines = [*dict.fromkeys(min(m) for m in members if len(m) == 1)]
+    has_new_minor = min(members[-1])[:3] > lines[0][:3]
+    if has_new_minor and hops and not request.etcd:
+        return with_versions_of("etcd", expected, now)
+    previous = lines[1] if lines[0] < "3.5" and max(members[-1]) > "3.6" else lines[0]
+    return {(name, host, previous if name == "etcd" else v) for name, host, v in expected}
+
+
 @pytest.mark.parametrize(
     "name", sampled(SCENARIOS, "one control plane of kubeadm", "one of each", "downgrade")
 )
@@ -154,30 +196,24 @@ def test_every_rollback_path_restores_the_expected_versions_after_every_step(nam
         cluster = make()
         plan = await plan_from_live_checksums(cluster, target)
         versions_after = {"": running_components(cluster.state())}
-        results: dict[bytes, Components] = {}
+        tested: list[Components] = []
         async for steps in step_by_step(cluster, plan):
             versions_after |= dict.fromkeys(steps, running_components(cluster.state()))
-            found = await find_rollback_options(cluster.session(), RUN)
-            nearest = found.paths[0].path if found.paths else NOTHING
-            assert plan.step(steps[-1]).rollback == nearest, steps
-            nearer = versions_after[steps[-1]]
-            for way in found.paths:
-                # Skip repeated rollbacks after steps that changed nothing.
-                key = msgspec.json.encode((way, sorted(versions_after[steps[-1]])))
-                if key not in results:
-                    results[key] = await follow_rollback_path(cluster.copy(), found, way)
-                kept = before_part(plan, way.to_step) if way.restores else way.to_step
-                expected = versions_after[kept]
-                if "API servers keep their version" in way.path.description:
-                    expected = with_versions_of("kube-apiserver", expected, nearer)
-                if not way.restores and "etcd" not in way.path.description:
-                    expected = with_versions_of("etcd", expected, nearer)
-                if way.restores and "etcd" in cluster.world.groups:
+            now = versions_after[steps[-1]]
+            if now in tested:  # The step changed nothing.
+                continue
+            tested.append(now)
+            if plan.step(steps[-1]).rollback.name == "upgrade":  # The etcd downgrade is complete.
+                with pytest.raises(Refused, match=r"pawl upgrade --etcd 3\.6\.14"):
+                    await offered_rollbacks(cluster)
+                continue
+            for request in await offered_rollbacks(cluster):
+                result = await follow_rollback(cluster.copy(), request)
+                expected = expected_versions(cluster, plan, request, versions_after)
+                if request.snapshot and "etcd" in cluster.world.groups:
                     # pawl rolls back the workers, and prints the procedure for the rest.
-                    assert {r for r in expected if r[0] == "kubelet"} <= results[key], (steps, way)
-                    continue
-                assert results[key] == expected, (steps, way)
-                nearer = expected
+                    result = with_versions_of("kubelet", expected, result)
+                assert result == expected, (steps, request)
 
     scenario()
 
@@ -193,5 +229,4 @@ async def test_control_plane_kubelets_upgraded_by_a_separate_plan_can_be_rolled_
     assert plan.step("nodes/1.37.0/upgrade/cp-2")
     result = await run_plan(cluster, plan)
     assert (first.outcome, result.outcome) == ("done", "done"), result.why
-    found = await find_rollback_options(cluster.session(), RUN)
-    assert await follow_rollback_path(cluster, found, found.paths[0]) == before
+    assert await follow_rollback(cluster, RollbackRequest(run=RUN)) == before

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.check import waivers
-from pawl.app.rollback import find_rollback
+from pawl.app.rollback_selection import find_rollback
 from pawl.check.adapters.rollback import check_objects
 from pawl.check.rollback.objects import ObjectCheck
 from pawl.check.rollback.versions import Downgrade
@@ -17,6 +17,7 @@ from pawl.core.model.errors import ConfigError, Refused, Unreachable
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.waivers import Waiver
 from pawl.core.planning import overview, render
+from pawl.core.planning.rollback.target import RollbackRequest
 from pawl.core.release_data.store import default_release_data
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.compat_sources import FixedObjects
@@ -44,7 +45,7 @@ async def test_findings_block_the_plan_and_later_ones_stop_the_run(tmp_path: Pat
     await run_plan(cluster, build_plan(cluster, Target(kubernetes="1.34.0")))
 
     async def rollback_plan() -> Plan:
-        plan = (await find_rollback(cluster.session(), RUN)).selected.plan
+        plan = (await find_rollback(cluster.session(), RollbackRequest(run=RUN))).plan
         assert plan is not None
         return plan
 
@@ -60,7 +61,7 @@ async def test_findings_block_the_plan_and_later_ones_stop_the_run(tmp_path: Pat
     session: Any = cluster.session()
     session.sandbox_blocker = fail
     with pytest.raises(Refused, match=r"B006 rehearsal result: .*timeout"):
-        await find_rollback(session, RUN)
+        await find_rollback(session, RollbackRequest(run=RUN))
 
     cluster.world.manifests += [device_class(f"gpu{number}") for number in range(6)]
     with pytest.raises(Refused, match=r"B002 DeviceClass gpu5: .* Owner: ml\..*pawl check waive"):
@@ -74,7 +75,7 @@ async def test_findings_block_the_plan_and_later_ones_stop_the_run(tmp_path: Pat
     result = await run_plan(cluster, plan, run="back")
     assert "DeviceClass late" in result.why
     assert "gpu" not in result.why
-    assert {c.version for c in cluster.state().controllers} == {"1.34.0"}
+    assert {a.emulation_version for a in cluster.state().api_servers} == {"1.34"}
     cluster.world.manifests.pop()
     assert (await run_plan(cluster, plan, run="back")).outcome == "done"
 

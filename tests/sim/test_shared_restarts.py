@@ -8,13 +8,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.rollback_paths import find_rollback_options
 from pawl.core.engine.runner import StopRequest
 from pawl.core.model.facts import edits
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.planning import planner
-from pawl.core.planning.rollback.paths import previous_version_path
 from pawl.core.preflight.default_etcd import MINIMUM
 from pawl.core.preflight.drift import detect_drift
 from pawl.core.release_data.store import ReleaseData
@@ -24,7 +22,6 @@ from support.sim.errors import POLICY, leftovers
 from support.sim.faults import CrashAfterEffect
 from support.sim.harness import (
     FULL_UPGRADE,
-    RUN,
     Crash,
     build_plan,
     resume,
@@ -32,7 +29,14 @@ from support.sim.harness import (
     versions,
     virtual,
 )
-from support.sim.rollback import crash_upgrade, follow_rollback_path, roll_back, running_components
+from support.sim.rollback import (
+    crash_upgrade,
+    follow_rollback,
+    offered_rollbacks,
+    planned_rollback,
+    roll_back,
+    running_components,
+)
 
 BASE = "control-plane/1.37.0"
 OLD, NEW = "3.5.33", "3.6.14"
@@ -144,7 +148,7 @@ async def test_failed_start_leaves_the_host_in_service(
     assert (result.outcome, leftovers(cluster), cluster.world.violations) == ("failed", set(), [])
     assert [m.version for m in cluster.state().members] == members
     await cluster.world.clock.sleep(90.0)
-    await roll_back(reverted := cluster.copy(), plan)
+    await roll_back(reverted := cluster.copy(), etcd=OLD)
     assert running_components(reverted.state()) == before
     cluster.world.crashing.clear()
     resume(cluster)
@@ -177,7 +181,7 @@ async def test_run_resumes_or_rolls_back_after_the_watchdog(
         await run_plan(cluster, plan, hook=CrashAfterEffect(effect, f"{host}/etcd{suffix}"))
     await cluster.world.clock.sleep(600.0)
     assert all(a.ready for a in cluster.state().api_servers)
-    await roll_back(reverted := cluster.copy(), plan)
+    await roll_back(reverted := cluster.copy(), etcd=OLD)
     assert running_components(reverted.state()) == before
     await complete(cluster, plan)
 
@@ -212,8 +216,8 @@ async def test_stop_request_before_the_restart_reverts_the_kubelet_package() -> 
 async def test_half_completed_step_is_rolled_back(effect: str) -> None:
     cluster = kubeadm()
     before = running_components(cluster.state())
-    plan = await crash_upgrade(cluster, FULL_UPGRADE, f"{BASE}/upgrade/cp-3", effect)
-    await roll_back(cluster, plan)
+    await crash_upgrade(cluster, FULL_UPGRADE, f"{BASE}/upgrade/cp-3", effect)
+    await roll_back(cluster)
     assert (running_components(cluster.state()), leftovers(cluster)) == (before, set())
 
 
@@ -222,13 +226,13 @@ async def test_half_completed_step_is_rolled_back(effect: str) -> None:
 async def test_rollback_repairs_a_component_that_fails_later(broken: tuple[str, str]) -> None:
     cluster = kubeadm()
     before, world = running_components(cluster.state()), cluster.world
-    plan = await crash_upgrade(cluster, FULL_UPGRADE, f"{BASE}/backup", "snapshot")
+    await crash_upgrade(cluster, FULL_UPGRADE, f"{BASE}/backup", "snapshot")
     world.crashing.add(broken)
     world.stop(world.host("cp-3"), broken[0])
     world.start(world.host("cp-3"), broken[0])
     await world.clock.sleep(60.0)
     world.violations.clear()
-    await roll_back(cluster, plan)
+    await roll_back(cluster)
     assert running_components(cluster.state()) == before
 
 
@@ -244,11 +248,9 @@ async def test_new_plan_continues_the_shared_sequence() -> None:
 async def test_default_rollback_of_a_completed_upgrade_keeps_etcd() -> None:
     cluster = kubeadm()
     await complete(cluster, build_plan(cluster, FULL_UPGRADE))
-    found = await find_rollback_options(cluster.session(), RUN)
-    path = previous_version_path(found.paths)
-    assert path
-    assert "downgrade" in {p.path.name for p in found.paths}
-    await follow_rollback_path(cluster, found, path)
+    default, *alternatives = await offered_rollbacks(cluster)
+    assert OLD in {request.etcd for request in alternatives}
+    await follow_rollback(cluster, default)
     assert (versions(cluster)["etcd"], versions(cluster)["kube-apiserver"]) == ({NEW}, {"1.36.0"})
 
 
@@ -257,8 +259,8 @@ async def test_rollback_after_the_last_api_server_includes_the_upgraded_members(
     cluster = kubeadm()
     plan = await crash_upgrade(cluster, FULL_UPGRADE, f"{BASE}/upgrade/cp-1", "start")
     planned = plan.step(f"{BASE}/upgrade/cp-1").rollback
-    assert f"etcd members are rolled back to {OLD}" in planned.description
-    assert (await find_rollback_options(cluster.session(), RUN)).paths[0].path == planned
+    assert "etcd members return too" in planned.description
+    assert (await planned_rollback(cluster.session())).target.etcd == OLD
 
 
 @virtual

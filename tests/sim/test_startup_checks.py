@@ -56,7 +56,7 @@ async def test_point_of_no_return_is_not_passed_with_a_broken_control_plane_cert
 async def test_expired_certificate_does_not_block_a_rollback() -> None:
     cluster = SimCluster(policy=FAST_POLICY)
     target = Target(etcd="3.6.14", only=("etcd",))
-    plan = await crash_upgrade(cluster, target, "etcd/3.6.14/upgrade/etcd-3", "stop")
+    await crash_upgrade(cluster, target, "etcd/3.6.14/upgrade/etcd-3", "stop")
     for host in cluster.world.hosts.values():
         host.certificates = {FILE: cluster.world.now - 1}
-    await roll_back(cluster, plan)
+    await roll_back(cluster)

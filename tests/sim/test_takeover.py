@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.election import LEASE_SECONDS
-from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.actions.action import ComponentAction
 from pawl.core.model.errors import Fenced, StepFailed
 from pawl.core.model.events import Waiting
@@ -21,7 +20,6 @@ from pawl.core.model.plan import Target
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.policy import LimitConfig
-from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
 from support.sampling import strided
@@ -39,7 +37,6 @@ from support.sim.faults import (
     run_from_second_machine,
 )
 from support.sim.harness import (
-    RUN,
     Crash,
     EffectRecorder,
     build_plan,
@@ -49,6 +46,7 @@ from support.sim.harness import (
     virtual,
 )
 from support.sim.outcomes import is_in_service
+from support.sim.rollback import rollback_plan_for
 
 # -- clocks ----------------------------------------------------------------------------------------
 
@@ -96,8 +94,7 @@ async def test_skewed_clock_does_not_block_a_rollback_or_an_abort() -> None:
     plan = build_plan(cluster, ETCD)
     with pytest.raises(Crash):
         await run_plan(cluster, plan, hook=CrashAfterEffect("start", "etcd-2/etcd"))
-    view = read_run_state(cluster.journal, RUN)
-    back = plan_rollback(plan, view, cluster.state(), cluster.config)
+    back = rollback_plan_for(cluster, plan)
     session = cluster.session()
     session.process.clock.offset = 60.0
     result = await run_plan(cluster, back, session=session, run="run-2")

@@ -6,12 +6,12 @@ import pytest
 
 from pawl.app.plan import Goal, plan
 from pawl.app.report import report_on
-from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.groups import GroupProblem
 from support.sim.group_runs import target_for
 from support.sim.groups import grouped
 from support.sim.harness import RUN, build_plan, run_plan, virtual
+from support.sim.rollback import planned_rollback
 
 pytestmark = pytest.mark.system
 
@@ -40,4 +40,4 @@ async def test_problems_precede_the_approval_and_remaining_changes_are_reported(
     assert (ended.outcome, module.selected) == ("done", {"default": target.kubernetes})
     assert "Review aws_lb.api." in report_on(session, RUN).follow_ups
     with pytest.raises(Refused, match="PAWL-G030 group default"):
-        await prepare_rollback(await find_rollback_options(session, RUN), session)
+        await planned_rollback(session)

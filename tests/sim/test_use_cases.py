@@ -10,7 +10,8 @@ import pytest
 from pawl.app.operator_commands import approve, pause
 from pawl.app.plan import Goal, plan
 from pawl.app.progress import Progress, RunResult
-from pawl.app.rollback import find_rollback, run_rollback
+from pawl.app.rollback import run_rollback
+from pawl.app.rollback_selection import find_rollback
 from pawl.app.run import abort, resume, run
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.runner import StopRequest
@@ -178,15 +179,13 @@ async def test_rollback_that_fails_to_start_stops_the_prober() -> None:
     session.prober = prober  # type: ignore[assignment]
     stopped = await run_until_paused(session)
     found = await find_rollback(session)
-    assert found.selected.plan
+    assert found.plan
 
     async def refuse(_: StopRequest, __: anyio.CancelScope) -> None:
         raise Refused(["another pawl holds the Lease"])
 
     with pytest.raises(Refused):
-        await run_rollback(
-            session, stopped.run, found.selected.plan, by="ana", stop_listener=refuse
-        )
+        await run_rollback(session, stopped.run, found.plan, by="ana", stop_listener=refuse)
     assert not prober.runs()
 
 
@@ -216,8 +215,8 @@ async def test_nearest_rollback_is_found_and_executed() -> None:
     forward = await run_until_paused(session)
     found = await find_rollback(session)
     assert found.run == forward.run
-    assert found.selected.plan
-    back = await run_rollback(session, found.run, found.selected.plan, by="ana")
+    assert found.plan
+    back = await run_rollback(session, found.run, found.plan, by="ana")
     assert back.done
     assert {m.version for m in cluster.state().members} == {"3.5.33"}
 

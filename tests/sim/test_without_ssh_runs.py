@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from pawl.app import own_plans
 from pawl.app.operator_commands import pause
 from pawl.app.plan import Goal, plan
-from pawl.app.rollback import find_rollback
+from pawl.app.rollback_selection import find_rollback
 from pawl.app.run import resume, run
 from pawl.core.model.errors import ArtifactError, Refused
 from pawl.core.model.events import BackupRecord
@@ -52,10 +52,9 @@ async def test_another_workstation_resumes_and_rolls_back_with_the_cluster_recor
     assert not (await run(first, upgrade, hook=hook)).done
     assert (await resume(second, by="bo")).done
     assert cluster.world.records["pawl-plans"] == {upgrade.digest: "ended"}
-    assert (await find_rollback(second, "", "")).selected.plan
+    assert (await find_rollback(second)).plan
     cluster.world.records["pawl-plans"].clear()
-    with pytest.raises(Refused, match="PAWL-P006"):
-        await find_rollback(second, "", "")
+    assert (await find_rollback(second)).plan
 
 
 @pytest.mark.parametrize("has_binaries", [True, False])

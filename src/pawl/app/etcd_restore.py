@@ -37,8 +37,7 @@ from pawl.core.model.version import Version, minor_of
 from pawl.core.planning.api_server_stops import API_SERVER
 from pawl.core.planning.rollback import manual_restore
 from pawl.core.planning.rollback import restore as restore_procedure
-from pawl.core.planning.rollback.restore import Command, Restore, RestoreStep
-from pawl.core.planning.rollback.steps import RestoredVersions
+from pawl.core.planning.rollback.restore import Command, Restore, RestoredVersions, RestoreStep
 from pawl.core.ports.etcd import MemberRevision, Snapshot
 from pawl.core.ports.lock import LockRecord
 from pawl.core.preflight.etcd import snapshot_tools

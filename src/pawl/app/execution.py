@@ -112,7 +112,9 @@ async def execute_plan(
     plan = await verified_plan(cluster, plan, progress, aborting=aborting)
     if plan.origin is not None and not aborting:
         check_free(cluster.lock)
-        abort_upgrade_run(cluster, plan.origin.run, by="pawl")
+        # This plan also replaces an earlier attempt at the rollback.
+        for earlier in {plan.origin.run, *cluster.journal.runs()[:1]} - {run, ""}:
+            abort_upgrade_run(cluster, earlier, by="pawl")
     if run_packs and not aborting:
         packs.require_approved_faults(cluster, plan)
         await packs.require_pre_run_checks(cluster, run, progress.on_message)

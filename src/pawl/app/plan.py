@@ -12,7 +12,6 @@ from contextlib import suppress
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import Literal
 
 import msgspec
 from msgspec.structs import replace
@@ -43,6 +42,7 @@ from pawl.core.model.plan import KEEP, Plan, SkippedCheck, Target
 from pawl.core.model.replay import fold
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.hooks import RebootPolicy
+from pawl.core.model.upgrade_record import Part
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.model.waivers import Waiver
 from pawl.core.planning import planner
@@ -61,7 +61,6 @@ from pawl.core.release_data.store import ReleaseData, default_release_data
 from pawl.core.scheduling.step_durations import DurationHistory, history_of_runs
 from pawl.core.steps.backup import local_snapshot_tool
 
-Part = Literal["etcd", "control-plane", "nodes"]
 PARTS: tuple[Part, ...] = ("etcd", "control-plane", "nodes")
 RUNS_TO_LEARN_FROM = 5
 

@@ -18,7 +18,9 @@ from pawl.app.check import waivers
 from pawl.app.cluster import Cluster
 from pawl.app.plan import Goal, plan_with_state
 from pawl.app.progress import Progress
-from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
+from pawl.app.rollback_history import read_history
+from pawl.app.rollback_planning import plan_for_target
+from pawl.app.rollback_restore import prepare_restore
 from pawl.core.engine import plan_records
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
@@ -27,6 +29,7 @@ from pawl.core.model.text import single_line
 from pawl.core.model.version import Version
 from pawl.core.planning.as_planned import as_planned
 from pawl.core.planning.plan_comparison import differences
+from pawl.core.planning.rollback.target import require_no_etcd_upgrade
 from pawl.core.release_data.table import data_version
 
 CODE = "PAWL-P006"
@@ -108,14 +111,18 @@ async def _replan_upgrade(cluster: Cluster, stored: Plan) -> tuple[Plan, Cluster
 
 
 async def _replan_rollback(cluster: Cluster, stored: Plan) -> tuple[Plan, ClusterState]:
-    """Recreate a stored rollback plan for comparison: plan a new rollback of the same upgrade run,
-    back to the same step."""
+    """Create a new rollback plan for the same target as a stored plan."""
     origin = stored.origin
-    if origin is None:
-        raise Refused(["It is a rollback, but names no run."])
-    found = await find_rollback_options(cluster, origin.run)
-    found = replace(found, state=as_planned(found.state, stored.source))
-    own = (await prepare_rollback(found, cluster, origin.to_step)).plan
-    if own is None:
-        raise Refused(["Only a snapshot restore can roll back to this step now."])
-    return own, found.state
+    if origin is None or not stored.target.previous:
+        raise Refused(["It is a rollback, but has no previous versions."])
+    history = await read_history(cluster)
+    require_no_etcd_upgrade(stored.target.etcd, history.upgrades, history.state)
+    state = as_planned(history.state, stored.source)
+    own = await (
+        prepare_restore(cluster, state, origin)
+        if origin.snapshot
+        else plan_for_target(cluster, state, stored.target, origin)
+    )
+    if not isinstance(own, Plan):
+        raise Refused(["There is nothing to roll back."])
+    return own, state

@@ -1,6 +1,8 @@
-"""Find the nearest available rollback path for a run and execute it."""
+"""Execute a rollback plan, at the request of an operator or after failed metric checks."""
 
 from __future__ import annotations
+
+from itertools import takewhile
 
 import msgspec
 
@@ -12,120 +14,23 @@ from pawl.app.execution import (
     execute_run,
     no_stop_listener,
 )
-from pawl.app.observe import observe_with_retry
 from pawl.app.operator_commands import approve
 from pawl.app.progress import SILENT, Progress, RunResult
-from pawl.app.report import installing_runs
-from pawl.app.rollback_paths import (
-    RollbackProcedure,
-    find_rollback_options,
-    plan_node_rollback,
-    prepare_rollback,
-)
+from pawl.app.rollback_history import read_history
+from pawl.app.rollback_planning import plan_for_target
 from pawl.app.selection import new_run_id
-from pawl.core.engine import upgrade_records
 from pawl.core.engine.run_journal import read_run_state
-from pawl.core.model.errors import PawlError, Refused
-from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.plan import Plan
-from pawl.core.model.run_state import ENDED, RunState
-from pawl.core.model.version import Version
-from pawl.core.planning.rollback.paths import RollbackOption, previous_version_path
-from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
-from pawl.core.ports.lock import check_free
+from pawl.core.model.actions import InstallAddOn, UpgradeAddOns, UpgradeKubeProxy
+from pawl.core.model.actions.groups import GroupAction
+from pawl.core.model.errors import Refused
+from pawl.core.model.plan import Origin, Plan, Target
+from pawl.core.model.upgrade_record import Part
+from pawl.core.planning.rollback.advice import latest_change
+from pawl.core.planning.rollback.records import records_of
+from pawl.core.planning.rollback.target import previous_versions
 
 AUTOMATIC_ROLLBACK_ACTOR = "policy.metric_checks.on_fail"
 """The name recorded as the approver of an automatic rollback."""
-
-
-class RollbackSelection(msgspec.Struct, frozen=True, kw_only=True):
-    """The rollback path selected for an upgrade run, and the other available rollback paths.
-
-    `state` is the cluster state from which the paths were derived.
-    """
-
-    run: str
-    state: ClusterState
-    selected: RollbackProcedure
-    alternatives: tuple[RollbackOption, ...]
-
-
-async def find_rollback(
-    cluster: Cluster, run: str = "", to_step: str = "", report: ProgressCallback = ignore_progress
-) -> RollbackSelection:
-    """Select a rollback path for a run and save its plan in the journal, without running it.
-
-    Args:
-        cluster: The cluster to roll back.
-        run: The ID of the run. Defaults to the latest run.
-        to_step: The step to roll back to. By default, a completed upgrade returns to the previous
-            minor version, and any other run reverts its latest phase.
-        report: Receives the progress of the readiness checks.
-
-    Raises:
-        Refused: The run is in progress, the requested path is unavailable (the error lists the
-            available ones), or no run was specified and the latest run is itself a rollback.
-    """
-    journal = cluster.journal
-    run_id, hints = (run, []) if run else await _latest_run(cluster)
-    check_free(cluster.lock)
-    found = await find_rollback_options(cluster, run_id)
-    run_id = found.view.run
-    if found.view.outcome == "done" and (whole := previous_version_path(found.paths)):
-        to_step = to_step or whole.to_step
-    try:
-        selected = await prepare_rollback(found, cluster, to_step, report)
-    except Refused as refused:
-        raise Refused(
-            [
-                *refused.reasons,
-                *found.missing_snapshots,
-                *describe_rollback_paths(found.paths, run_id),
-                *hints,
-            ]
-        ) from None
-    if selected.plan is not None:
-        journal.save_plan(selected.plan)
-    alternatives = tuple(w for w in found.paths if w.to_step != selected.option.to_step)
-    return RollbackSelection(
-        run=run_id, state=found.state, selected=selected, alternatives=alternatives
-    )
-
-
-async def _latest_run(cluster: Cluster) -> tuple[str, list[str]]:
-    """Return the latest run ("" if none is known), and the commands that roll back the upgrades
-    before it. Raise `Refused` if that run is a rollback, or is missing from the journal and from
-    the cluster's records."""
-    journal, runs = cluster.journal, cluster.journal.runs()
-    latest, recorded = next(iter(runs), ""), None
-    view = read_run_state(journal, latest) if latest else RunState()
-    upgrades = [*installing_runs(journal).values()][:1]
-    upgrades = [run for run in upgrades if not read_run_state(journal, run).is_rollback]
-    try:
-        state = await observe_with_retry(cluster.observer, cluster.clock)
-        recorded = await upgrade_records.read(cluster.kube, state)
-    except PawlError:
-        if not latest:  # Otherwise, the journal is sufficient.
-            raise
-    if recorded:
-        plan, upgrade = recorded
-        upgrades.append(upgrade.run)
-        if upgrade.run not in runs and plan.source.taken_at >= (view.started_at or 0.0):
-            installed = Version.parse(plan.target.kubernetes)
-            if any(a.version and Version.parse(a.version) > installed for a in state.api_servers):
-                reason = (
-                    f"PAWL-P008 The API servers were upgraded again after {installed}, and this "
-                    f"journal lacks that run. To revert only that patch, run `pawl plan --to "
-                    f"{installed}`. To return to the previous minor version, run `pawl rollback "
-                    f"{upgrade.run}`."
-                )
-                raise Refused([reason])
-            return upgrade.run, []
-    earlier = (run for run in dict.fromkeys(upgrades) if run != latest)
-    hints = [f"To roll back an earlier upgrade: pawl rollback {run}" for run in earlier]
-    if latest and journal.plan(view.plan).is_rollback:
-        raise Refused([_already_rollback_error(latest, view.outcome), *hints])
-    return latest, hints
 
 
 async def run_rollback(
@@ -181,9 +86,7 @@ async def roll_back_if_checks_failed(
     ):
         return result  # inconclusive or unavailable metrics do not trigger a rollback
     try:
-        rollback_plan = await plan_node_rollback(
-            await find_rollback_options(cluster, result.run), cluster
-        )
+        rollback_plan = await plan_node_rollback(cluster, result.run)
     except Refused as refused:
         progress.on_message(f"cannot roll back the nodes automatically: {refused}")
         return result
@@ -203,23 +106,40 @@ async def roll_back_if_checks_failed(
     return msgspec.structs.replace(result, rollback=rollback_result)
 
 
-def describe_rollback_paths(options: tuple[RollbackOption, ...], run: str) -> list[str]:
-    """Return two lines of text for each rollback path: its effect, and the command to select it."""
-    return [
-        f"Alternative: {option.path.description}\n    pawl rollback {run}"
-        + (f" --to-step {option.to_step}" if option.to_step else "")
-        for option in options
-    ]
+async def plan_node_rollback(cluster: Cluster, run: str) -> Plan:
+    """Return a plan that rolls back only a run's nodes, or the add-on that it changed last.
 
-
-def _already_rollback_error(run: str, outcome: str) -> str:
-    """Return the error message for an attempt to roll back a run that is itself a rollback."""
-    if outcome in ENDED:
-        return (
-            f"the latest run, {run}, is already a rollback ({outcome}). To upgrade again, create "
-            "a new plan. To roll back an older run, specify its ID (see `pawl runs`)."
+    Raises `Refused` if the run's latest change was to something else.
+    """
+    view = read_run_state(cluster.journal, run)
+    upgrade, state = cluster.journal.plan(view.plan), (await read_history(cluster)).state
+    last, plan = latest_change(upgrade, view, state), None
+    if last and last.phase in ("nodes", "add-ons"):
+        steps = [last]
+        if not isinstance(last.action, InstallAddOn):
+            started = reversed([s for s in upgrade.steps if view.step(s.id).attempts])
+            steps = [*takewhile(lambda s: s.phase not in ("control-plane", "etcd"), started)][::-1]
+            steps = [s for s in steps if not isinstance(s.action, InstallAddOn)]
+        record = records_of(msgspec.structs.replace(upgrade, steps=tuple(steps)), run)[-1]
+        release = record.kubernetes.previous if record.kubernetes else ""
+        names = {
+            s.action.group if isinstance(s.action, GroupAction) else s.action.node for s in steps
+        }
+        names |= {s.action.host for s in steps if isinstance(s.action, UpgradeKubeProxy)}
+        nodes = tuple(sorted(names - {""}))
+        only: tuple[Part, ...] = ("nodes",) if nodes else ()
+        if any(isinstance(s.action, InstallAddOn | UpgradeAddOns) for s in steps):
+            only += ("add-ons",)
+        previous = previous_versions([record], release)
+        target = Target(
+            kubernetes=release, only=only, nodes=nodes, reboot="never", previous=previous
         )
-    return (
-        f"the latest run, {run}, is already a rollback and has not finished. Continue it with "
-        f"`pawl run {run}`, or specify another run (see `pawl runs`)."
-    )
+        if only:
+            plan = await plan_for_target(cluster, state, target, Origin(run=run, plan=view.plan))
+    if plan is None:
+        reason = (
+            "PAWL-P008 No node has been changed yet, so no node can be rolled back. Run "
+            "`pawl rollback` to preview a complete rollback."
+        )
+        raise Refused([reason])
+    return plan

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import cast, get_args
 
-from pawl.app.plan import PARTS, Goal, Part
+from pawl.app.plan import PARTS, Goal
 from pawl.app.releases import is_release
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.plan import KEEP
 from pawl.core.model.settings.hooks import RebootPolicy
+from pawl.core.model.upgrade_record import Part
 from pawl.core.model.version import Minor, Version, release_prefix
+from pawl.core.planning.rollback.target import RollbackRequest
 
 
 def parse_goal(
@@ -29,6 +32,8 @@ def parse_goal(
     renew_certificates: bool = False,
     defragment_etcd: bool = False,
     command: str = "pawl plan",
+    needs_target: bool = True,
+    known_parts: Sequence[Part] = PARTS,
 ) -> Goal:
     """Convert the options of `pawl plan` to a `Goal`, which describes the requested upgrade. Raises
     ConfigError listing every problem."""
@@ -36,7 +41,8 @@ def parse_goal(
     version = "" if etcd == KEEP else etcd
     problems += containerd_problems(containerd)
     maintains_nodes = hook or containerd or reboot in ("if-required", "always")
-    if not (to or version or maintains_nodes or renew_certificates or defragment_etcd):
+    has_work = to or version or maintains_nodes or renew_certificates or defragment_etcd
+    if needs_target and not has_work:
         work = "--hook, --reboot, --containerd, --renew-certificates or --defragment-etcd"
         problems.append(
             f"specify the work to do with {work}"
@@ -59,17 +65,17 @@ def parse_goal(
             problems.append(f"{name} {text} is invalid: {product} versions begin with {major}.")
     chosen: list[Part] = []
     for word in _split_values(only):
-        if word not in PARTS:
-            problems.append(f"--only {word}: must be one of {', '.join(PARTS)}")
+        if word not in known_parts:
+            problems.append(f"--only {word}: must be one of {', '.join(known_parts)}")
         else:
-            chosen.append(word)
+            chosen.append(cast("Part", word))
     if selector and chosen and "nodes" not in chosen:
         problems.append(f"{selector} selects nodes, but --only excludes nodes")
-    implies_nodes = selector and (to or version) and not chosen
+    implies_nodes = selector and (to or version or not needs_target) and not chosen
     parts: tuple[Part, ...] = ("nodes",) if implies_nodes else tuple(chosen)
     option_parts: tuple[tuple[str, set[Part]], ...] = (
         (f"--etcd {etcd}" if version else "", {"etcd"}),
-        (f"--to {to}" if to else "", {"control-plane", "nodes"}),
+        (f"--to {to}" if to else "", set(known_parts) - {"etcd"}),
         (f"--containerd {containerd}" if containerd else "", {"nodes"}),
         (f"--hook {hook[0]}" if hook else "", {"nodes"}),
         (f"--reboot {reboot}" if reboot not in (None, "never") else "", {"nodes"}),
@@ -105,6 +111,42 @@ def parse_goal(
         confirm_nodes=confirm_nodes,
         renew_certificates=renew_certificates,
         defragment_etcd=defragment_etcd,
+    )
+
+
+def parse_rollback(
+    run: str,
+    *,
+    to: str,
+    etcd: str,
+    only: Sequence[str],
+    pool: str,
+    node: Sequence[str],
+    restore: str,
+) -> RollbackRequest:
+    """Convert the options of `pawl rollback`. Raises ConfigError listing every problem."""
+    command = "pawl rollback"
+    if restore and (to or etcd or only or pool or node):
+        problem = "--restore applies to the whole cluster, so omit --to, --etcd and any selection"
+        raise ConfigError(command, [problem])
+    goal = parse_goal(
+        to=to,
+        etcd=etcd,
+        only=only,
+        pool=pool,
+        node=node,
+        command=command,
+        needs_target=False,
+        known_parts=get_args(Part),
+    )
+    return RollbackRequest(
+        run=run,
+        kubernetes=to,
+        etcd=etcd,
+        only=goal.only,
+        pool=pool,
+        nodes=goal.nodes,
+        snapshot=restore,
     )
 
 

@@ -10,7 +10,6 @@ from collections.abc import AsyncIterator, Callable
 from functools import partial
 from typing import Any, Literal
 
-from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.engine.effects import Effect, EffectHook, NoHook
 from pawl.core.engine.run_journal import RunListener, read_run_state
 from pawl.core.engine.runner import StopRequest
@@ -26,6 +25,7 @@ from support.sim.faults import request_abort
 from support.sim.groups import grouped
 from support.sim.harness import FULL_UPGRADE, RUN, EffectRecorder, build_plan, resume, run_plan
 from support.sim.maintenance import HOOKS, cluster_with
+from support.sim.rollback import select_rollback
 
 Mode = Literal["rejected", "applied", "outage"]
 """How an effect fails: without a change, after its change, or together with all later effects."""
@@ -210,18 +210,15 @@ async def _abort(cluster: SimCluster, plan: Plan, error: PermanentError) -> None
 
 
 async def _roll_back(cluster: SimCluster, plan: Plan, error: PermanentError) -> None:
-    """Follow the nearest rollback path, unless there is none or it restores a snapshot."""
-    session = cluster.session()
-    options = await find_rollback_options(session, RUN)
-    if options.paths and not options.paths[0].restores:
-        try:
-            rollback = (await prepare_rollback(options, session)).plan
-        except Refused as refusal:
-            if {f.code for f in refusal.blockers} != {"PAWL-P004"} or not leftovers(cluster):
-                raise
-            await _abort(cluster, plan, error)  # This is the remedy of that finding.
-            return await _roll_back(cluster, plan, error)
-        assert rollback is not None
+    """Roll the run back, unless it has changed nothing."""
+    try:
+        rollback = (await select_rollback(cluster.session())).plan
+    except Refused as refusal:
+        if {f.code for f in refusal.blockers} != {"PAWL-P004"} or not leftovers(cluster):
+            raise
+        await _abort(cluster, plan, error)  # This is the remedy of that finding.
+        return await _roll_back(cluster, plan, error)
+    if rollback:
         _assert_restored(cluster, await run_plan(cluster, rollback, run="run-back"), "done")
 
 

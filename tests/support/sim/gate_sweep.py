@@ -21,7 +21,6 @@ from typing import Any
 from msgspec.structs import replace
 
 import pawl.core.steps
-from pawl.app.rollback_paths import find_rollback_options, prepare_rollback
 from pawl.core.engine.context import Context
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
@@ -43,6 +42,7 @@ from support.sim.group_processes import DELAYS, ProcessCluster
 from support.sim.group_runs import complete, target_for
 from support.sim.groups import grouped
 from support.sim.harness import RUN, Crash, build_plan, pause, run_plan
+from support.sim.rollback import planned_rollback
 
 
 def _with_lost_disk() -> SimCluster:
@@ -438,10 +438,14 @@ async def sweep(scenario: str, *, exhaustive: bool) -> list[str]:
     plan, problems, kinds = build_plan(cluster, target), [], set()
     if scenario.startswith("rollback-"):
         await complete(cluster, plan, "upgrade")
-        options = await find_rollback_options(cluster.session(), "upgrade")
-        furthest = [path for path in options.paths if not path.restores][-1]
-        options = replace(options, paths=(furthest,))
-        plan = (await prepare_rollback(options, cluster.session())).plan
+        etcd = plan.source.releases["etcd"] if target.etcd else ""
+        plan = await planned_rollback(
+            cluster.session(),
+            "upgrade",
+            etcd=etcd,
+            kubernetes=target.kubernetes and plan.source.versions["kubelet"][0],
+            only=target.only,
+        )
     outcome = "failed" if scenario == "stop-member" else "done"
     # The rollout would end during the checkpoint after a concurrent staging step.
     skip = "stage" if scenario == "replace-proxies" else ""

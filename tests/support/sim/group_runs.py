@@ -7,11 +7,9 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from pawl.core.engine.effects import Effect
-from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.events import Aborted
 from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.plan import Plan, Target
-from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.simulator.cluster import SimCluster
 from support.sim.harness import (
     RUN,
@@ -65,10 +63,3 @@ async def abort(cluster: SimCluster, plan: Plan) -> None:
     cluster.journal.append(Aborted(at=cluster.world.now, run=RUN, why="test.", by="ana"))
     ended = await run_plan(cluster, plan)
     assert ended.outcome == "aborted", ended.why
-
-
-async def roll_back(cluster: SimCluster, plan: Plan) -> Plan:
-    view = read_run_state(cluster.journal, RUN)
-    rollback = plan_rollback(plan, view, cluster.state(), cluster.config)
-    await complete(cluster, rollback, "run-back")
-    return rollback

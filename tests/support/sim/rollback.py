@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
-import pytest
+from typing import Any
 
-from pawl.app.rollback_paths import RollbackOptions, find_rollback_options, prepare_rollback
+import pytest
+from msgspec.structs import asdict
+
+from pawl.app import rollback_selection
+from pawl.app.rollback_history import read_history
+from pawl.app.rollback_restore import Restore
+from pawl.app.rollback_selection import RollbackSelection
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.machines import running_version
-from pawl.core.model.plan import Plan, Target
+from pawl.core.model.plan import Origin, Plan, Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.core.planning.planner import plan_rollback
 from pawl.core.planning.rollback import restore
-from pawl.core.planning.rollback.paths import RollbackOption
-from pawl.core.planning.rollback.steps import plan_rollback
-from pawl.simulator.cluster import SimCluster
+from pawl.core.planning.rollback.records import records_of
+from pawl.core.planning.rollback.target import RollbackRequest, choose_target
+from pawl.simulator.cluster import SimCluster, SimSession
 from support.sim.harness import RUN, Crash, EffectRecorder, build_plan, run_plan
 
 FAST_POLICY = PolicyConfig(approvals=(), soak=SoakConfig(etcd=20.0, control_plane=20.0, node=10.0))
@@ -42,17 +49,36 @@ async def crash_upgrade(cluster: SimCluster, target: Target, step: str, effect: 
     return plan
 
 
-def rollback_plan_for(cluster: SimCluster, plan: Plan, to_step: str = "") -> Plan:
-    view = read_run_state(cluster.journal, RUN)
-    return plan_rollback(plan, view, cluster.state(), cluster.config, to_step)
+def rollback_plan_for(cluster: SimCluster, plan: Plan, **options: Any) -> Plan:
+    """Plan the rollback of the run with the pure planner. `options` are those of a request."""
+    state, records = cluster.state(), records_of(plan, RUN, read_run_state(cluster.journal, RUN))
+    target, _ = choose_target(RollbackRequest(run=RUN, **options), records[::-1], state, {})
+    origin = Origin(run=RUN, plan=plan.digest)
+    back = plan_rollback(state, target, cluster.config, origin, binaries=plan.binaries)
+    assert back is not None
+    return back
 
 
-async def roll_back(cluster: SimCluster, plan: Plan, to_step: str = "") -> None:
-    """Roll the run back to `to_step`, and assert that the rollback completes safely."""
-    result = await run_plan(
-        cluster, rollback_plan_for(cluster, plan, to_step), holder="back", run="run-back"
+async def select_rollback(session: SimSession, run: str = RUN, **options: Any) -> RollbackSelection:
+    """Return what `pawl rollback RUN` selects with these options."""
+    request = RollbackRequest(run=run, **options)
+    return await rollback_selection.select_rollback(
+        session, await read_history(session, run), request
     )
+
+
+async def planned_rollback(session: SimSession, run: str = RUN, **options: Any) -> Plan:
+    plan = (await select_rollback(session, run, **options)).plan
+    assert plan is not None
+    return plan
+
+
+async def roll_back(cluster: SimCluster, **options: Any) -> Plan:
+    """Roll the run back, assert that this completes safely, and return the rollback's plan."""
+    back = await planned_rollback(cluster.session("back"), **options)
+    result = await run_plan(cluster, back, holder="back", run="run-back")
     assert (result.outcome, cluster.world.violations) == ("done", []), result.why
+    return back
 
 
 Components = set[tuple[str, str, str]]
@@ -90,31 +116,33 @@ def running_components(state: ClusterState) -> Components:
     }
 
 
-async def follow_rollback_path(
-    cluster: SimCluster, found: RollbackOptions, way: RollbackOption
-) -> Components:
-    """Follow a rollback path as `pawl rollback` does, and return the running components."""
+async def offered_rollbacks(cluster: SimCluster) -> list[RollbackRequest]:
+    """Return the default rollback of the run, followed by its alternatives."""
+    found = await select_rollback(cluster.session())
+    return [found.request, *(each.request for each in found.alternatives)]
+
+
+async def follow_rollback(cluster: SimCluster, request: RollbackRequest) -> Components:
+    """Run a rollback, assert that repeating it plans nothing, and return the running components."""
     session = cluster.session("back")
-    prepared = await prepare_rollback(found, session, way.to_step)
-    if prepared.plan is not None:
-        result = await run_plan(cluster, prepared.plan, holder="back", run="run-back")
-        assert (result.outcome, cluster.world.violations) == ("done", []), f"{way}: {result.why}"
-    if way.restores:
-        again = await find_rollback_options(session, RUN)
-        if prepared.restore_follows:
-            prepared = await prepare_rollback(again, session, way.to_step)
-        assert prepared.plan is None, f"{way}: a second plan was needed before the restore"
-        if "etcd" not in cluster.world.groups:  # Without SSH, the operator restores etcd.
-            restore_snapshot(cluster, again, way)
+    found = await select_rollback(session, **asdict(request))
+    if found.plan is not None:
+        result = await run_plan(cluster, found.plan, holder="back", run="run-back")
+        assert (result.outcome, cluster.world.violations) == ("done", []), (
+            f"{request}: {result.why}"
+        )
+        found = await select_rollback(session, **asdict(request))
+        assert found.plan is None, f"{request}: {[step.id for step in found.plan.steps]}"
+    if found.restore and not found.restore.manual_steps:
+        restore_snapshot(cluster, found.restore)
     await session.clock.sleep(60.0)
     return running_components(cluster.state())
 
 
-def restore_snapshot(cluster: SimCluster, found: RollbackOptions, way: RollbackOption) -> None:
+def restore_snapshot(cluster: SimCluster, found: Restore) -> None:
     """Apply the steps of a snapshot restore to the simulated cluster."""
-    record, world = found.snapshots[way.to_step], cluster.world
-    versions = restore.versions_after_restore(found.plan, found.state, record)
-    for step in restore.restore_steps(found.state, versions):
+    record, world, state = found.snapshot, cluster.world, cluster.state()
+    for step in restore.restore_steps(state, found.versions):
         host = world.host(step.host)
         match step.operation:
             case "prepare":
@@ -129,7 +157,7 @@ def restore_snapshot(cluster: SimCluster, found: RollbackOptions, way: RollbackO
                 host.current[step.component] = step.version
             case "verify":
                 assert not any(
-                    world.host(a.host).units["kube-apiserver"].up for a in found.state.api_servers
+                    world.host(a.host).units["kube-apiserver"].up for a in state.api_servers
                 )
             case "start":
                 world.stop(host, step.component)

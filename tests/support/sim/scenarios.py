@@ -25,7 +25,6 @@ from pawl.core.model.plan import Plan, Target, encode
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.planning import overview, render
 from pawl.core.planning.planner import plan as make_plan
-from pawl.core.planning.rollback.steps import plan_rollback
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.report import markdown
 from pawl.core.report import report as report_model
@@ -46,6 +45,7 @@ from support.sim.harness import (
     resume,
     run_plan,
 )
+from support.sim.rollback import rollback_plan_for
 
 Files = dict[str, str]
 Scenario = Callable[[], Awaitable[Files]]
@@ -234,9 +234,7 @@ async def rolled_back() -> Files:
     cluster = SimCluster(elections=None, policy=FAST_POLICY)
     plan = plan_with_drain_forecast(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
     output = await run_and_capture(cluster, plan, kill="control-plane/1.37.0/upgrade/cp-3 start")
-    rollback_plan = plan_rollback(
-        plan, read_run_state(cluster.journal, RUN), cluster.state(), cluster.config
-    )
+    rollback_plan = rollback_plan_for(cluster, plan)
     output += await run_and_capture(cluster, rollback_plan, "run-back")
     rollback_report = report(cluster, rollback_plan, "run-back")
     return {

@@ -20,8 +20,8 @@ from pawl.app.dry_run import DryRunResult
 from pawl.app.execution import run_with_prober
 from pawl.app.launch import active_run_notice
 from pawl.app.progress import Progress, RunResult
-from pawl.app.rollback import RollbackSelection
-from pawl.app.rollback_paths import RollbackProcedure
+from pawl.app.rollback_restore import Restore
+from pawl.app.rollback_selection import RollbackSelection
 from pawl.app.selection import select_run
 from pawl.cli import exit_codes
 from pawl.cli.commands.rollback import _describe_restore
@@ -50,11 +50,11 @@ from pawl.core.model.events import (
     Waiting,
 )
 from pawl.core.model.outages import Regression
-from pawl.core.model.plan import Plan, RollbackPath, Step, Target, encode
+from pawl.core.model.plan import Plan, Step, Target, encode
 from pawl.core.model.run_state import GATES
 from pawl.core.model.settings.probes import ProbesConfig
 from pawl.core.planning.planner import plan as planned
-from pawl.core.planning.rollback.paths import RollbackOption
+from pawl.core.planning.rollback.target import RollbackRequest
 from pawl.core.ports.lock import Locked, LockRecord
 from pawl.core.ports.prober import Load
 from pawl.output.live import LiveView, PlainLines, screen_for
@@ -277,39 +277,20 @@ def _rollback_plan(plan: Plan) -> Plan:
     return replace(plan, steps=(step,)).with_digest()
 
 
-@pytest.mark.parametrize("outcome", ["done", "failed"])
-def test_second_rollback_does_not_go_forward_again(workspace: Workspace, outcome: str) -> None:
-    rollback = _rollback_plan(workspace.plan)
-    workspace.journal.save_plan(rollback)
-    workspace.add_run("run-1", "failed")
-    workspace.add_run("run-1-rollback", outcome, rollback)
-    code, _, err = workspace.pawl("rollback", "--yes")
-    assert (code, "run-1-rollback, is already a rollback" in err) == (2, True)
-    assert ("pawl run run-1-rollback" in err) == (outcome == "failed")
-
-
 def test_snapshot_restore_is_described_and_needs_its_own_consent(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     backup = Backup(step="", path="/b", sha256="0", size=1, revision=1, etcd="", verification="")
-    option = RollbackOption(
-        path=RollbackPath(name="snapshot", description="Put it back."), to_step="etcd/backup"
-    )
-    found = RollbackSelection(
-        run="run-1",
-        state=cluster(),
-        selected=RollbackProcedure(
-            option=option, snapshot=BackupRecord(run="run-1", at=0.0, backup=backup)
-        ),
-        alternatives=(),
-    )
-    command = "pawl rollback run-1 --to-step etcd/backup --yes --allow-data-loss"
-    assert _describe_restore(found, "table", yes=False) == 0
+    restore = Restore(snapshot=BackupRecord(run="run-1", at=0.0, backup=backup))
+    request = RollbackRequest(run="run-1", snapshot="etcd/backup")
+    found = RollbackSelection(run="run-1", request=request, state=cluster(), restore=restore)
+    command = "pawl rollback run-1 --restore etcd/backup --yes --allow-data-loss"
+    assert _describe_restore(found, restore, "table", yes=False) == 0
     assert command in capsys.readouterr().out
     with pytest.raises(Refused, match=command):
-        _describe_restore(found, "json", yes=False)
+        _describe_restore(found, restore, "json", yes=False)
     with pytest.raises(Refused, match=command):
-        _describe_restore(found, "table", yes=True)
+        _describe_restore(found, restore, "table", yes=True)
     assert capsys.readouterr().out == ""
 
 

@@ -8,7 +8,6 @@ from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.events import Approved
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED
-from pawl.core.model.version import Minor, minor_of
 from pawl.core.ports.journal import Journal
 from pawl.infra.ports.repository import Commit
 
@@ -30,16 +29,6 @@ def unfinished_rollback(journal: Journal, desired: DesiredVersions) -> Plan | No
         return None
     plan = journal.plan(read_run_state(journal, run).plan, past=True)
     return plan if plan.is_rollback and plan.releases.items() <= desired.items() else None
-
-
-def upgrade_from(journal: Journal, minor: Minor) -> str:
-    """Return the ID of the latest run that upgraded Kubernetes from `minor`, or "" if none did."""
-    for run in journal.runs():
-        plan = journal.plan(read_run_state(journal, run).plan, past=True)
-        source = minor_of(plan.source.releases.get("kubernetes", ""))
-        if source and source <= minor < (minor_of(plan.target.kubernetes) or minor):
-            return run
-    return ""
 
 
 def conflicting_run_errors(journal: Journal, desired: DesiredVersions) -> tuple[str, ...]:

@@ -7,14 +7,14 @@ import msgspec
 from pawl.app.cluster import Cluster
 from pawl.app.gitops import history
 from pawl.app.gitops.versions_file import DesiredVersions
-from pawl.app.observe import observe_with_retry
-from pawl.app.rollback_paths import RollbackOptions, find_rollback_options, prepare_rollback
-from pawl.core.engine import upgrade_records
+from pawl.app.rollback_history import History, read_history
+from pawl.app.rollback_selection import rehearsal_blocker, select_rollback
 from pawl.core.model.errors import Refused
-from pawl.core.model.plan import Plan, Step
-from pawl.core.model.version import Minor, minor_of
-from pawl.core.planning.rollback.paths import steps_to_undo
-from pawl.core.planning.rollback.undo import minor_rollback
+from pawl.core.model.plan import KEEP, Plan, Target
+from pawl.core.model.version import Minor, Version
+from pawl.core.planning.etcd import needs_downgrade, pending_cluster_minor
+from pawl.core.planning.rollback.target import RollbackRequest
+from pawl.core.preflight import etcd, rollback_limits
 
 
 class Revert(msgspec.Struct, frozen=True, kw_only=True):
@@ -48,7 +48,7 @@ async def plan_revert(cluster: Cluster, desired: DesiredVersions) -> Revert | No
     if conflicts := history.conflicting_run_errors(cluster.journal, desired):
         if not (products := history.reverted_products(cluster.journal, run, desired)):
             raise Refused(conflicts)
-        return await _revert(cluster, await find_rollback_options(cluster, run), desired, products)
+        return await _revert(cluster, await read_history(cluster, run), run, desired, products)
     if run or "kubernetes" not in desired:
         return None
     return await _revert_minor_upgrade(cluster, desired)
@@ -57,75 +57,65 @@ async def plan_revert(cluster: Cluster, desired: DesiredVersions) -> Revert | No
 async def _revert_minor_upgrade(cluster: Cluster, desired: DesiredVersions) -> Revert | None:
     """Return the rollback of the upgrade that took the API servers past the desired minor version,
     or None if there is no such upgrade in the cluster's records or in the journal."""
-    release, minor = desired["kubernetes"], Minor.parse(desired["kubernetes"])
-    state = await observe_with_retry(cluster.observer, cluster.clock)
-    if not any(a.version and Minor.parse(a.version) > minor for a in state.api_servers):
+    minor = Minor.parse(desired["kubernetes"])
+    past = await read_history(cluster)
+    if all(v.minor_line <= minor for v in rollback_limits.api_server_versions(past.state)):
         return None
-    recorded = await upgrade_records.read(cluster.kube, state)
-    if not (run := recorded[1].run if recorded else history.upgrade_from(cluster.journal, minor)):
-        return None
-    options = await find_rollback_options(cluster, run)
-    if (rollback := minor_rollback(minor, options.state)) and rollback.closed:
-        raise Refused([f"PAWL-P008 {rollback.path.description} Merge a newer version."])
-    before, products = options.plan.source.versions, {"kubernetes"}
-    if desired.get("etcd") in {*before.get("etcd", ())} - {options.plan.target.etcd}:
-        products.add("etcd")
-    found = await _revert(cluster, options, desired, products)
-    if found.plan and found.plan.origin and found.plan.origin.from_minor:
-        previous = found.plan.target.kubernetes
-        if release not in (previous, *before.get("kube-apiserver", ())):
-            reason = f"PAWL-P008 A rollback returns to {previous}. Merge that before {release}."
-            raise Refused([reason])
-    return found if found.plan else None
+    if blocker := rollback_limits.downgrade_blocker(past.state, minor):
+        raise Refused([f"PAWL-P008 {blocker} Merge a newer version."])
+    for record in past.upgrades:
+        change = record.kubernetes
+        if record.only or not (
+            change and change.is_minor_upgrade and record.minor == str(minor + 1)
+        ):
+            continue
+        products = {"kubernetes"}
+        if desired.get("etcd") in record.etcd[:-1]:
+            products.add("etcd")
+        found = await _revert(cluster, past, record.run, desired, products)
+        return found if found.plan else None
+    return None
 
 
 async def _revert(
-    cluster: Cluster, options: RollbackOptions, desired: DesiredVersions, products: set[str]
+    cluster: Cluster, past: History, run: str, desired: DesiredVersions, products: set[str]
 ) -> Revert:
-    run = options.view.run
-    is_unfinished = run == history.unfinished_run(cluster.journal)
-
-    def is_kept(step: Step) -> bool:
-        if _product(step) not in products:
-            return True
-        if is_unfinished or step.phase == "etcd":
-            return False
-        hop = minor_of([*step.id.split("/"), ""][1])  # A run can span several minor versions.
-        return hop is not None and hop <= Minor.parse(desired["kubernetes"])
-
-    changes = list(steps_to_undo(options.plan, options.plan.steps, options.view, options.state))
-    position = {"": -1} | {step.id: n for n, step in enumerate(options.plan.steps)}
-    kept = max((position[s.id] for s, _ in changes if is_kept(s)), default=-1)
-    changes = [(step, rollback) for step, rollback in changes if not is_kept(step)]
-    paths = [p for p in options.paths if not p.restores and position[p.to_step] >= kept]
-    end = position[paths[-1].to_step] if paths else len(position)
-    reasons: dict[str, str] = {}
-    for step, rollback in changes:
-        if rollback.closed or rollback.stays:
-            reasons.setdefault(_product(step), rollback.stays or rollback.path.description)
-    for step in (s for s, _ in changes if position[s.id] <= end):
-        reasons.setdefault(_product(step), "The run's later changes would have to be undone first.")
+    state, reasons = past.state, {}
+    request = RollbackRequest(run=run, etcd=KEEP, only=("etcd",))
+    if "kubernetes" in products:
+        release = desired["kubernetes"]
+        request = RollbackRequest(run=run, etcd=KEEP, kubernetes=release)
+        blocker = rollback_limits.downgrade_blocker(state, Minor.parse(release))
+        if blocker := blocker or rehearsal_blocker(cluster, state, Target(kubernetes=release), run):
+            reasons["kubernetes"] = blocker
+            request = msgspec.structs.replace(request, only=("nodes",))
+    if "etcd" in products:
+        version, current = Version.parse(desired["etcd"]), pending_cluster_minor(state)
+        has_kubernetes = any(r.run == run and r.kubernetes for r in past.upgrades)
+        blocker = None
+        if reasons or (has_kubernetes and "kubernetes" not in products):
+            blocker = "The run's later changes would have to be undone first."
+        elif current and needs_downgrade(state, version):
+            blocker = etcd.downgrade_blocker(current, version)
+        if blocker:
+            reasons["etcd"] = blocker
+        else:
+            request = msgspec.structs.replace(request, etcd=str(version))
     irreversible = tuple(
         f"{product} cannot be rolled back to {desired[product]} completely. {why}"
         for product, why in reasons.items()
     )
-    if irreversible and not paths:
+    plan = (await select_rollback(cluster, past, request)).plan
+    if irreversible and plan is None:
         remedy = (
             f"Run {run} is unchanged. Keep its versions in Git, or run "
             f"`pawl rollback {run}` to list the remaining rollback paths."
         )
         raise Refused([*irreversible, remedy])
-    # `prepare_rollback` selects the first path.
-    selected = msgspec.structs.replace(options, paths=tuple(paths[-1:]))
-    plan = (await prepare_rollback(selected, cluster)).plan if paths else None
     return Revert(
         run=run,
         plan=plan,
         irreversible=irreversible,
         products=products,
-        is_unfinished=is_unfinished,
+        is_unfinished=run == history.unfinished_run(cluster.journal),
     )
-
-
-def _product(step: Step) -> str:
-    return "etcd" if step.phase == "etcd" else "kubernetes"

@@ -1,4 +1,4 @@
-"""`pawl rollback`: show the nearest available rollback path and optionally run it."""
+"""`pawl rollback`: preview the return to a previous version, and optionally run it."""
 
 from __future__ import annotations
 
@@ -11,15 +11,13 @@ from cyclopts import Parameter
 from pawl.app import etcd_restore, wiring
 from pawl.app.notifications import run_notifications
 from pawl.app.report import report_on
-from pawl.app.rollback import (
-    RollbackSelection,
-    describe_rollback_paths,
-    find_rollback,
-    run_rollback,
-)
+from pawl.app.rollback import run_rollback
+from pawl.app.rollback_restore import Restore
+from pawl.app.rollback_selection import RollbackSelection, find_rollback
 from pawl.cli.commands.etcd import print_restore
-from pawl.cli.commands.plan import print_text
+from pawl.cli.commands.plan import Nodes, print_text
 from pawl.cli.commands.report import print_summary
+from pawl.cli.goal import parse_rollback
 from pawl.cli.identity import current_operator
 from pawl.cli.options import OUTPUT, ConfigFile, ProgressFormat
 from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
@@ -35,75 +33,91 @@ async def rollback(
     run: str = "",
     /,
     *,
-    to_step: str = "",
+    to: str = "",
+    etcd: str = "",
+    only: Annotated[list[str] | None, Parameter(negative=())] = None,
+    pool: str = "",
+    node: Nodes = None,
+    restore: str = "",
     yes: Annotated[bool, Parameter(name=["--yes", "-y"], negative=())] = False,
     allow_data_loss: Annotated[bool, Parameter(negative=())] = False,
     probe: bool = True,
     output: Annotated[ProgressFormat, OUTPUT] = "table",
     config: ConfigFile = None,
 ) -> int:
-    """Show the nearest available rollback path. With --yes, run it.
+    """Preview the return to a previous version. With --yes, run it.
 
-    A completed upgrade returns to the previous minor version and keeps its data. For an unfinished
-    run, only the latest phase (for example, the nodes) is rolled back. pawl also lists the commands
-    that roll back more or less. Without --yes, the rollback is saved as a plan that you can approve
-    and run like any other plan. Pass -o json to print that plan. If the run is in progress, run
-    `pawl runs pause` first.
+    pawl compares every component with the target, so it also reverts an upgrade that kubeadm or
+    Kubespray performed. The cluster keeps its data, and can return by one minor version. Without
+    options, pawl previews the likely target and prints the command that runs it. With --yes, a
+    completed upgrade needs --to or a run ID. Repeating that command changes nothing more.
 
-    If the rollback requires an etcd snapshot, pawl restores it as `pawl etcd restore` does. All
-    writes since the snapshot are lost, so this also requires --allow-data-loss.
+    The preview is saved as a plan that you can approve and run like any other plan. Pass -o json to
+    print all of its steps. If a run is in progress, run `pawl runs pause` first.
 
     For example:
 
-        pawl rollback                    # show the rollback for the latest run
-        pawl rollback --yes              # run it
-        pawl rollback --to-step preflight --yes    # undo all steps after it
-        pawl rollback --to-step STEP --yes --allow-data-loss
+        pawl rollback                         # preview the likely target
+        pawl rollback --to 1.36 --yes         # return the whole cluster to 1.36
+        pawl rollback --to 1.36 --pool gpu    # preview only the nodes of one pool
+        pawl rollback RUN --restore STEP --yes --allow-data-loss
 
     Parameters
     ----------
     run
-        The ID of the run. Defaults to the latest run, even if it ran on another workstation.
-    to_step
-        Keep this step and all earlier ones.
+        The ID of the run whose previous versions are the target, even from another workstation.
+    to
+        The Kubernetes release. For a minor version, pawl uses the release that the cluster ran.
+    etcd
+        The etcd version, or `keep`. By default, etcd returns together with Kubernetes unless that
+        needs an online downgrade.
+    only
+        Roll back only these parts: nodes, add-ons, controllers, control-plane or etcd.
+    pool
+        Roll back only the nodes of this pool.
+    restore
+        Restore the etcd snapshot that this step took, and lose all later writes. The preview lists
+        the steps.
     yes
         Approve the rollback as the current user and run it now.
     allow_data_loss
-        With --yes, restore an etcd snapshot if the rollback requires that.
+        With --restore and --yes, confirm the loss of all writes since the snapshot.
     probe
         Measure the user impact, as in `pawl run`.
     """
+    request = parse_rollback(
+        run, to=to, etcd=etcd, only=only or (), pool=pool, node=node or (), restore=restore
+    )
     async with wiring.open_session(config) as session:
         with ProgressLines() as lines:
-            selection = await find_rollback(session, run, to_step, lines)
-        procedure, rollback_plan = selection.selected, selection.selected.plan
-        if rollback_plan is None:
-            if not (yes and allow_data_loss and procedure.snapshot) or procedure.manual_steps:
-                return _describe_restore(selection, output, yes=yes)
+            selection = await find_rollback(session, request, lines, may_guess=not yes)
+        rollback_plan, command = selection.plan, selection.request.command
+        if found := selection.restore:
+            if not (yes and allow_data_loss) or found.manual_steps:
+                return _describe_restore(selection, found, output, yes=yes)
             restored = await etcd_restore.roll_back(
-                session,
-                procedure.snapshot,
-                procedure.versions,
-                _print_stderr,
-                by=current_operator(),
+                session, found.snapshot, found.versions, _print_stderr, by=current_operator()
             )
             return print_restore(restored, "json" if output == "json" else "table")
+        stream = sys.stderr if output == "json" else sys.stdout
+        if rollback_plan is None:
+            done = "Nothing to roll back: no selected component is newer than the target."
+            print(done, *selection.alternatives, sep="\n", file=stream)
+            return 0
         if output != "json":
             _print_preview(rollback_plan, selection.state)
         elif not yes:
             print(encode(rollback_plan).decode().rstrip())
-        if procedure.restore_follows:
-            command = f"pawl rollback {selection.run} --to-step {procedure.option.to_step}"
-            _print_stderr(f"Afterward, restore the snapshot. To review the restore: {command}")
+        if restore:
+            _print_stderr(f"Afterward, restore the snapshot. To review the restore:\n    {command}")
         if not yes:
-            for line in describe_rollback_paths(selection.alternatives, selection.run):
-                _print_stderr(line)
             digest = rollback_plan.digest[:12]
-            selected = " ".join(filter(None, (run, to_step and f"--to-step {to_step}", "--yes")))
             print(
-                f"\nTo run this rollback: pawl rollback {selected}\n"
-                f"To approve it separately: pawl approve {digest} && pawl run {digest}",
-                file=sys.stderr if output == "json" else sys.stdout,
+                f"To run this rollback:\n    {command} --yes",
+                f"To approve it separately:\n    pawl approve {digest}\n    pawl run {digest}",
+                *selection.alternatives,
+                sep="\n",
+                file=stream,
             )
             return 0
         async with run_notifications(session, rollback_plan.digest):
@@ -116,7 +130,7 @@ async def rollback(
                 stop_listener=stop_on_signals,
                 probe=probe,
             )
-        if result.done and output != "json" and not procedure.restore_follows:
+        if result.done and output != "json" and not restore:
             print_summary(report_on(session, result.run))
         return exit_code(result)
 
@@ -125,34 +139,31 @@ def _print_preview(plan: Plan, state: ClusterState) -> None:
     """Print a rollback plan and the resulting versions, which show what is not rolled back."""
     print_text(overview.text(plan))
     lines = ["", "Versions after this rollback:", *render.versions_after(plan, state), ""]
-    print(*lines, sep="\n", flush=True)  # must precede the alternatives on standard error
+    print(*lines, sep="\n", flush=True)
 
 
-def _describe_restore(selection: RollbackSelection, output: ProgressFormat, *, yes: bool) -> int:
+def _describe_restore(
+    selection: RollbackSelection, restore: Restore, output: ProgressFormat, *, yes: bool
+) -> int:
     """Print the snapshot restore that a rollback requires, and how to perform it.
 
     Raises `Refused` with --yes, because nothing was restored, and with JSON output, because a
     restore has no plan.
     """
-    procedure, snapshot = selection.selected, selection.selected.snapshot
-    assert snapshot is not None
-    taken = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(snapshot.at))
+    taken = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(restore.snapshot.at))
     lines = [
-        f"This rollback restores the etcd snapshot of {taken}. {procedure.option.path.description}"
+        f"This rollback restores the etcd snapshot of {taken}. All later writes are lost, and the "
+        "API is down during the restore."
     ]
-    if procedure.manual_steps:
-        lines += [manual_restore.REASON, *procedure.manual_steps]
+    if restore.manual_steps:
+        lines += [manual_restore.REASON, *restore.manual_steps]
     else:
-        lines += [f"  {host}: {name} {v}" for (name, host), v in procedure.versions.items()]
-        command = f"pawl rollback {selection.run} --to-step {procedure.option.to_step}"
-        lines += [f"To restore it and lose all later writes: {command} --yes --allow-data-loss"]
+        lines += [f"  {host}: {name} {v}" for (name, host), v in restore.versions.items()]
+        command = f"{selection.request.command} --yes --allow-data-loss"
+        lines += [f"To restore it and lose all later writes:\n    {command}"]
     if yes or output == "json":
-        raise Refused(
-            ["\n".join(lines), *describe_rollback_paths(selection.alternatives, selection.run)]
-        )
-    print(*lines, sep="\n")
-    for line in describe_rollback_paths(selection.alternatives, selection.run):
-        _print_stderr(line)
+        raise Refused(["\n".join(lines), *map(str, selection.alternatives)])
+    print(*lines, *selection.alternatives, sep="\n")
     return 0
 
 

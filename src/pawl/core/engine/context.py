@@ -33,7 +33,7 @@ from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.plan import Step
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.policy import PolicyConfig, TimeoutConfig
-from pawl.core.planning.rollback import paths
+from pawl.core.planning.rollback import advice
 from pawl.core.ports.journal import Stamp
 from pawl.core.ports.observer import ALL_PARTS, StatePart
 from pawl.core.preflight.excluded_workers import Exclusion
@@ -306,9 +306,7 @@ class Context:
 
     def rollback_advice(self) -> str:
         """Return a sentence that describes how to roll back the upgrade from its current state."""
-        if self.plan.is_rollback:
-            return "The rollback is unfinished, and `pawl run` resumes it."
-        return paths.rollback_advice(self.plan, self._record.view(), self.state)
+        return advice.rollback_advice(self.plan, self._record.view(), self.state)
 
     def waiting(self, why: str) -> None:
         """Report why this step is waiting."""

@@ -17,7 +17,7 @@ from pawl.core.model.events import RollbackAdvice, RunEnded
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.redaction import redact_messages
 from pawl.core.model.run_state import RunState
-from pawl.core.planning.rollback import paths
+from pawl.core.planning.rollback.advice import published_template_notes
 
 
 class RunFinalizer:
@@ -51,7 +51,7 @@ class RunFinalizer:
         if outcome != "done" and not self._plan.is_rollback:
             if outcome in ("failed", "paused", "aborted"):
                 view = self._record.view()
-                why = _with_notes(why, *paths.published_template_notes(self._plan, view, ctx.state))
+                why = _with_notes(why, *published_template_notes(self._plan, view, ctx.state))
             if outcome not in run_state.ENDED:
                 ctx.record(RollbackAdvice(text=ctx.rollback_advice(), **ctx.stamp()))
         why = _with_notes(why, *await self._executor.delete_test_pods(ctx))

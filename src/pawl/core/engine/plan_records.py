@@ -80,8 +80,11 @@ async def end_origin(ports: ClusterPorts, names: Iterable[str], plan: Plan, epoc
 
     Otherwise that plan would count as in progress forever, and could run again unverified.
     """
-    if plan.origin and plan.origin.plan:
-        await _write(ports, names, plan.origin.plan, "ended", epoch)
+    digest = plan.origin.plan if plan.origin else ""
+    with suppress(Unreachable):
+        # The digest is untrusted, and a new record would make its plan count as verified.
+        if digest and "running" in await _read(ports, digest):
+            await _write(ports, names, digest, "ended", epoch)
 
 
 async def read(ports: ClusterPorts, plan: Plan) -> set[PlanStatus]:
@@ -90,7 +93,11 @@ async def read(ports: ClusterPorts, plan: Plan) -> set[PlanStatus]:
     Raises:
         Unreachable: None of these hosts responds or, without such hosts, the API does not.
     """
-    names, digest = _configured_hosts(ports), digest_of(plan)
+    return await _read(ports, digest_of(plan))
+
+
+async def _read(ports: ClusterPorts, digest: str) -> set[PlanStatus]:
+    names = _configured_hosts(ports)
     if not names:
         found = (await ports.kube.read_record(CONFIG_MAP)).get(digest)
         return {status for status in get_args(PlanStatus) if status == found}

@@ -1,13 +1,12 @@
-"""Store the plan of each minor version upgrade in the cluster, for a rollback without the journal.
+"""Store the previous versions of each run in the cluster, for a rollback without the journal.
 
-Each minor version has a ConfigMap in kube-system. Its content is untrusted, so a caller must check
-the plan's digest against `plan_records`.
+Each Kubernetes minor version has a ConfigMap in kube-system. Its content is untrusted (see
+`pawl.core.model.upgrade_record`).
 """
 
 from __future__ import annotations
 
 import base64
-import re
 import zlib
 
 import msgspec
@@ -15,25 +14,62 @@ from msgspec.structs import replace
 
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.engine.plan_records import write_to_api
-from pawl.core.model.actions import UpgradeAddOns, UpgradeApiServer
-from pawl.core.model.actions.groups import GroupAction
-from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.actions import PublishTemplate
+from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.json_input import decode_json
 from pawl.core.model.plan import Plan, decode
-from pawl.core.model.run_state import RunState, StepState
-from pawl.core.model.version import Minor, minor_of
+from pawl.core.model.upgrade_record import UpgradeRecord
+from pawl.core.model.version import Minor
+from pawl.core.planning.rollback.records import records_of
 from pawl.core.ports.kube import Kube
+from pawl.core.preflight.rollback_limits import api_server_versions
 
 MAX_PLAN_BYTES = 64 << 20
-_ROLLED_BACK = "rolled-back-by"
+_ROLLED_BACK, _RUN, _TEMPLATE = "rolled-back-by", "run.", "template."
+
+
+class Records(msgspec.Struct, kw_only=True):
+    """The records of the running minor version and of the next one.
+
+    Attributes:
+        upgrades: The valid records, in no particular order.
+        damaged: The location of each invalid record.
+        floor: The running minor version if the next one was rolled back. Its data is still in
+            etcd, so two rollbacks must not add up to two minor versions.
+        restored: The run, group and new revision of each template that a rollback has restored.
+    """
+
+    upgrades: list[UpgradeRecord] = []
+    damaged: list[str] = []
+    floor: Minor | None = None
+    restored: set[tuple[str, str, str]] = set()
+
+    def with_floor(self, state: ClusterState) -> ClusterState:
+        """Return the state with `floor` as the API servers' minimum compatibility version."""
+        if self.floor is None:
+            return state
+        servers = (replace(a, min_compatibility_version=str(self.floor)) for a in state.api_servers)
+        return replace(state, api_servers=tuple(servers))
 
 
 def _name(minor: Minor | str) -> str:
     return f"pawl-upgrade-{minor}"
 
 
-def _running_minor(state: ClusterState) -> Minor | None:
-    return max((m for a in state.api_servers if (m := minor_of(a.version or ""))), default=None)
+async def write(kube: Kube, plan: Plan, run: str) -> str | None:
+    """Record the versions that a plan replaces. Return a warning if the write fails."""
+    try:
+        for record in records_of(plan, run):
+            if record.has_changes and record.minor:
+                data = {_RUN + run: msgspec.json.encode(record).decode()}
+                await kube.write_record(_name(record.minor), data)
+    except PawlError as error:
+        return (
+            "Cannot store the previous versions in the cluster, so a rollback needs this journal "
+            f"or --to: {error}"
+        )
+    return None
 
 
 async def record_rollback(ports: ClusterPorts, plan: Plan) -> None:
@@ -43,67 +79,50 @@ async def record_rollback(ports: ClusterPorts, plan: Plan) -> None:
         await write_to_api(ports, _name(plan.origin.from_minor), {_ROLLED_BACK: plan.digest})
 
 
-async def write(kube: Kube, plan: Plan, run: str) -> str | None:
-    """Record a minor version upgrade. Return a warning if the write fails."""
-    try:
-        for minor in _new_minors(plan):
-            packed = base64.b64encode(zlib.compress(msgspec.json.encode(plan))).decode()
-            await kube.write_record(_name(minor), {"run": run, "plan": packed})
-    except PawlError as error:
-        return f"Cannot store the plan in the cluster, so a rollback needs this journal: {error}"
-    return None
+async def record_restored_templates(ports: ClusterPorts, plan: Plan, state: ClusterState) -> None:
+    """Record the revisions that a rollback has published. The machines that it kept can count as
+    outdated, so a repeated rollback would otherwise publish the templates again."""
+    names = {s.action.group for s in plan.steps if isinstance(s.action, PublishTemplate)}
+    if plan.origin and names:
+        groups = (group for group in state.groups if group.name in names)
+        data = {_TEMPLATE + g.name: f"{plan.origin.run} {g.revision}" for g in groups}
+        minor = max(api_server_versions(state)).minor_line
+        await write_to_api(ports, _name(minor), data, required=False)
 
 
-def _new_minors(plan: Plan) -> set[Minor]:
-    return {
-        Minor.parse(a.target)
-        for a in (step.action for step in plan.steps)
-        if isinstance(a, UpgradeApiServer)
-        or (isinstance(a, GroupAction) and a.role == "control-plane")
-        if a.source and Minor.parse(a.source) < Minor.parse(a.target)
-    }
-
-
-async def read(kube: Kube, state: ClusterState) -> tuple[Plan, RunState] | None:
-    """Return the upgrade that installed the API servers' minor version, or None without a record.
-
-    Every step counts as attempted, so the cluster state decides which changes are in effect.
+async def read(kube: Kube, state: ClusterState) -> Records:
+    """Return the cluster's records, or none while no API server is ready.
 
     Raises:
-        Refused: The record is damaged, or was written by an incompatible version of pawl.
         Unreachable: The API does not respond.
     """
-    minor = _running_minor(state)
-    if minor is None or "plan" not in (data := await kube.read_record(_name(minor))):
-        return None
-    try:
-        packed = base64.b64decode(data["plan"])
-        plan = decode(zlib.decompressobj().decompress(packed, MAX_PLAN_BYTES))
-        if not re.fullmatch(r"\w[\w-]{0,63}", data.get("run", ""), re.ASCII):
-            raise ValueError("its run ID is invalid")
-        if minor not in _new_minors(plan):
-            raise ValueError(f"its plan does not upgrade to {minor}")
-        # Without SSH, only another ConfigMap confirms the plan, so it must not select images.
-        has_ssh = any(h.ssh and "control-plane" in h.roles for h in state.hosts)
-        if not has_ssh and any(isinstance(s.action, UpgradeAddOns) for s in plan.steps):
-            raise ValueError("its plan runs kubeadm, but pawl has no SSH access to the hosts")
-    except (ValueError, zlib.error) as error:
-        reason = (
-            f"PAWL-P008 Cannot read the ConfigMap kube-system/{_name(minor)}: {error}. Use the "
-            "journal and the version of pawl that ran the upgrade."
-        )
-        raise Refused([reason]) from error
-    steps = {step.id: StepState(id=step.id, attempts=1) for step in plan.steps}
-    return plan, RunState(run=data["run"], plan=plan.digest, outcome="done", steps=steps)
+    found = Records()
+    if not any(a.ready for a in state.api_servers):
+        return found
+    running = max(api_server_versions(state)).minor_line
+    for minor in (running, running + 1):
+        data = await kube.read_record(_name(minor))
+        if minor > running and _ROLLED_BACK in data:
+            found.floor = running
+        for key, value in data.items():
+            if key.startswith(_TEMPLATE):
+                run, _, revision = value.partition(" ")
+                found.restored.add((run, key.removeprefix(_TEMPLATE), revision))
+            elif key.startswith(_RUN) or key == "plan":
+                try:
+                    found.upgrades.append(_decode(key, data, minor))
+                except (ValueError, IndexError, msgspec.DecodeError, zlib.error):
+                    found.damaged.append(f"key {key} of the ConfigMap kube-system/{_name(minor)}")
+    return found
 
 
-async def with_compatibility_floor(kube: Kube, state: ClusterState) -> ClusterState:
-    """Raise the API servers' minimum compatibility version if the next minor version was rolled
-    back. Its data is still in etcd, so two rollbacks must not add up to two minor versions."""
-    minor = _running_minor(state)
-    if minor is None or not any(a.ready for a in state.api_servers):
-        return state
-    if _ROLLED_BACK not in await kube.read_record(_name(minor + 1)):
-        return state
-    servers = (replace(a, min_compatibility_version=str(minor)) for a in state.api_servers)
-    return replace(state, api_servers=tuple(servers))
+def _decode(key: str, data: dict[str, str], minor: Minor) -> UpgradeRecord:
+    text = data[key].encode()
+    if key == "plan":  # pawl 0.4 stored the compressed plan.
+        packed = zlib.decompressobj().decompress(base64.b64decode(text), MAX_PLAN_BYTES)
+        records = records_of(decode(packed, allow_other_schema=True), data.get("run", ""))
+        text = msgspec.json.encode(next((r for r in records if r.minor == str(minor)), None))
+    record = decode_json(text, UpgradeRecord)
+    if record.minor != str(minor):
+        raise ValueError(f"the record belongs to {record.minor}")
+    return record

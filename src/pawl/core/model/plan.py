@@ -31,6 +31,8 @@ from pawl.core.model.release_notes import EvaluatedNote
 from pawl.core.model.rollout import PoolConcurrency, Slot
 from pawl.core.model.settings.hooks import HookConfig, RebootPolicy
 from pawl.core.model.settings.pace import Pace
+from pawl.core.model.upgrade_record import Part, PreviousVersions
+from pawl.core.model.version import Version
 from pawl.core.model.waivers import Waiver
 
 Phase = Literal["preflight", "etcd", "control-plane", "nodes", "add-ons", "verify"]
@@ -103,7 +105,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     etcd: OptionalVersion = ""
     containerd: OptionalVersion = ""
     two_step: bool = True
-    only: tuple[Literal["etcd", "control-plane", "nodes"], ...] = ()
+    only: tuple[Part, ...] = ()
     pool: OptionalName = ""
     allow_untested: bool = False
     """Whether the plan may upgrade to a minor version that pawl's data about Kubernetes and etcd
@@ -121,6 +123,20 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """The names of the only nodes or hosts to change, if the operator selected any."""
     confirm_nodes: bool | msgspec.UnsetType = msgspec.UNSET
     """Whether each node needs its own approval."""
+    previous: PreviousVersions | msgspec.UnsetType = msgspec.UNSET
+    """For a rollback, the versions of the add-ons and the other components."""
+
+    def includes(self, part: str) -> bool:
+        """Return whether `only` selects this part of the cluster, such as "nodes"."""
+        return not self.only or part in self.only
+
+    def reverts_node(self, version: Version) -> bool:
+        """Return whether a rollback changes a kubelet or kube-proxy of this version. It keeps an
+        older minor version, and a release that ran before the upgrade."""
+        release = Version.parse(self.kubernetes)
+        if version.minor_line != release.minor_line:
+            return version > release
+        return version != release and not (self.previous and str(version) in self.previous.kubelets)
 
     @property
     def selection(self) -> list[str]:
@@ -221,13 +237,14 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Origin(msgspec.Struct, frozen=True, kw_only=True):
-    """Identifies the upgrade run that a rollback plan reverts, and the last step of that run whose
-    changes are kept."""
+    """Marks a plan as a rollback, and identifies the upgrade that it reverts."""
 
-    run: str
-    to_step: str
+    run: str = ""
+    """The ID of the upgrade's run, or "" if pawl has no record of the upgrade."""
     plan: str = ""
-    """The digest of the run's plan."""
+    """The digest of the plan that the rollback ends, if that plan is still in progress."""
+    snapshot: str = ""
+    """If the plan prepares a restore, the ID of the step that took the snapshot."""
     from_minor: OptionalVersion = ""
     """The minor version that the API servers stop serving, if the upgrade was finalized."""
 
@@ -330,11 +347,6 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
             f.waived and (f.code, f.subject) == (code, subject) and f.uid in ("", uid)
             for f in self.findings
         )
-
-    def after(self, step_id: str) -> Step:
-        """Return the step that follows `step_id`, or the first step if `step_id` is ""."""
-        ids = ["", *(s.id for s in self.steps)]
-        return self.steps[ids.index(step_id)]
 
     @property
     def is_rollback(self) -> bool:

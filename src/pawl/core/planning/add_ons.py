@@ -24,6 +24,7 @@ from pawl.core.model.actions.add_ons import ProxyLimits
 from pawl.core.model.facts.add_ons import (
     KUBE_PROXY,
     KUBEADM_ADD_ONS,
+    at_release,
     differs_from_kubeadm,
     name_of,
     release_of,
@@ -40,6 +41,8 @@ from pawl.core.planning.draft import Draft
 from pawl.core.planning.kubeadm import kubeadm_host
 from pawl.core.preflight import coredns
 from pawl.core.preflight.add_ons import Schedule
+from pawl.core.preflight.rollback_limits import serves_newer
+from pawl.core.release_data.add_on_matrix import identify, shipped
 from pawl.core.release_data.add_on_path import When
 
 _ROLLING_UPDATE_RISK = "A rolling update replaces the add-on's pods on all nodes."
@@ -127,11 +130,35 @@ def _disruption(draft: Draft, workloads: Collection[str]) -> str:
     )
 
 
-def roll_back_kubeadm_add_ons(draft: Draft, action: UpgradeAddOns) -> None:
-    """Add a rollback step for each add-on whose images kubeadm changed."""
-    for workload, images in action.changed(draft.state).items():
+def are_selected(draft: Draft) -> bool:
+    """Return whether a rollback includes the add-ons that follow the control plane."""
+    target = draft.target
+    if draft.includes("add-ons") or (draft.includes("nodes") and not target.selection):
+        return True
+    # kube-proxy and a cloud controller manager must not be newer than the API servers.
+    has_api_servers = bool(target.kubernetes) and draft.includes("control-plane")
+    return has_api_servers and serves_newer(draft.state, Minor.parse(target.kubernetes))
+
+
+def roll_back_kubeadm_add_ons(draft: Draft, release: Version) -> None:
+    """Add a step for each of kubeadm's add-ons that is too new for `release`. Only the tag of the
+    running image changes, so a registry that the operator has set is kept."""
+    state, recorded = draft.state, draft.previous.coredns
+    configured = workloads_of(draft.config.add_ons, state)
+    for workload in KUBEADM_ADD_ONS:
+        found = state.add_on(workload)
+        version = running = release_of(found)
+        if not (found and running) or found.externally_managed or workload in configured:
+            continue
+        if workload == KUBE_PROXY:
+            version = str(release) if Version.parse(running) > release else running
+        elif recorded or serves_newer(state, release.minor_line):
+            version = coredns.previous_version(running, release, recorded)
+        if version == running:
+            continue
+        images = at_release(found.images, version)
         draft.add(
-            f"add-ons/{action.target}/images/{name_of(workload)}",
+            f"add-ons/{release}/images/{name_of(workload)}",
             SetAddOnImages(workload=workload, images=images, limits=_limits(draft, (workload,))),
             why=f"Reverts the add-on's images to {', '.join(image for _, image in images)}.",
             risk=_ROLLING_UPDATE_RISK,
@@ -207,9 +234,35 @@ def _upgrade(draft: Draft, schedule: Schedule, when: When, minor: Minor) -> None
         )
 
 
-def roll_back_configured_add_on(draft: Draft, action: InstallAddOn) -> None:
-    """Add the step that reinstalls the previous release of an add-on configured in pawl.yaml."""
-    _install(draft, replace(action, old=action.new, new=action.old, later=(), hop=""))
+def roll_back_configured_add_ons(draft: Draft, when: When) -> None:
+    """Add the steps that reinstall the previous versions of the add-ons in pawl.yaml that were
+    upgraded `when` ("before" or "after") the control plane. An add-on that the operator has changed
+    since keeps its version."""
+    is_selected = are_selected(draft)
+    if when == "before":  # Their old versions may not support the new API servers.
+        release = draft.target.kubernetes
+        is_safe = not (release and serves_newer(draft.state, Minor.parse(release)))
+        is_selected = draft.includes("add-ons") and is_safe
+    configured = {add_on.workload: add_on for add_on in draft.config.add_ons}
+    for change in draft.previous.add_ons if is_selected else ():
+        found = draft.state.add_on(change.workload)
+        if change.when != when or change.workload not in configured or found is None:
+            continue
+        known = identify(shipped(), found)
+        if change.is_irreversible or (known and not known.upgrades.downgrade):
+            continue
+        is_older = Version.parse(change.previous) < Version.parse(change.installed)
+        if is_older and release_of(found) == change.installed:
+            action = InstallAddOn(
+                workload=change.workload,
+                old=change.installed,
+                new=change.previous,
+                install=configured[change.workload].command,
+                when=when,
+                instances=found.instances,
+                charts={change.previous: change.chart} if change.chart else {},
+            )
+            _install(draft, action)
 
 
 def _step_id_prefix(action: InstallAddOn) -> str:

@@ -45,12 +45,13 @@ from pawl.core.planning.control_plane_nodes import (
     emulates,
     finalize_with_kubelet,
 )
-from pawl.core.planning.control_plane_rollback import roll_back_control_plane
+from pawl.core.planning.control_plane_rollback import roll_back_api_servers, roll_back_controllers
 from pawl.core.planning.draft import FINALIZE_APPROVAL, ROLLBACK_CAVEAT, STAGE_DESCRIPTION, Draft
 from pawl.core.planning.etcd import add_api_server_upgrade, transfer_leadership
 from pawl.core.planning.kubeadm import plan_kubeadm_config
 from pawl.core.planning.nodes import stage_nodes_early
 from pawl.core.preflight import canary, interrupted, renewal, skew
+from pawl.core.preflight.rollback_limits import downgrade_blocker, serves_newer
 from pawl.core.preflight.versions import mixed_direction_blocker, version_of
 
 
@@ -68,20 +69,23 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
     if problem := mixed_direction_blocker("API servers", versions, target):
         draft.refuse(problem)
         return
+    if serves_newer(draft.state, target.minor_line):
+        # An outdated job that requests an old version must not downgrade the cluster.
+        draft.refuse(
+            downgrade_blocker(draft.state, target.minor_line)
+            or f"An API server already serves a minor version newer than {target.minor_line}, so "
+            "the old binary might not be able to read all stored data. Run `pawl rollback --to "
+            f"{target}`, which checks that first.",
+            "P005",
+        )
+        return
     if any(g.role == "control-plane" for g in draft.state.groups):
         groups.plan_control_plane_groups(draft, target)
         return
     if target < max(versions):
-        servers = [(API_SERVER, a.host) for a in draft.state.api_servers]
-        controllers = [(c.component, c.host) for c in _controllers(draft)]
-        roll_back_control_plane(draft, dict.fromkeys((*servers, *controllers), target))
-        running = [version_of(c.component, c, draft.state) for c in _controllers(draft)]
-        if any(
-            v is not None and v < target for v in running
-        ):  # Only the API servers were upgraded.
-            _stage(draft, target)
-            _upgrade_controllers(draft, target)
-        return
+        roll_back_controllers(draft, target)
+        roll_back_api_servers(draft, target)
+        versions = [min(version, target) for version in versions]
     old = _oldest_effective(draft.state, versions)
     finalizing = _any_serves(draft.state, target.minor_line)
     two_step = draft.target.two_step and skew.can_emulate(target, old) and not finalizing

@@ -1,133 +1,132 @@
-"""Plans the rollback of API servers and controllers to their previous versions."""
+"""Plans the return of API servers and controllers to an older release."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 from pawl.core.model.actions import (
+    BackupEtcd,
     EmulateApiServer,
     Soak,
     UpgradeApiServer,
     UpgradeController,
 )
-from pawl.core.model.actions.controllers import CONTROLLERS
-from pawl.core.model.facts.cluster import ClusterState, Controller
-from pawl.core.model.facts.effective_version import effective_api_server_minor
+from pawl.core.model.actions.controllers import CORE_CONTROLLERS
+from pawl.core.model.facts import machines, stacked
+from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller
 from pawl.core.model.version import Version
 from pawl.core.planning.api_server_stops import API_SERVER, disruption, in_upgrade_order
+from pawl.core.planning.backups import back_up
 from pawl.core.planning.draft import Draft
-from pawl.core.planning.etcd import add_api_server_upgrade
-from pawl.core.planning.kubeadm import plan_kubeadm_config
+from pawl.core.planning.etcd import add_api_server_upgrade, needs_downgrade
 from pawl.core.preflight import skew
+from pawl.core.preflight.rollback_limits import served_minors
 from pawl.core.preflight.versions import version_of
 
-Versions = Mapping[tuple[str, str], Version]
-"""Maps each (component, host) pair to the version to roll that component back to."""
 
-
-def roll_back_control_plane(draft: Draft, to: Versions, *, best_effort: bool = False) -> None:
-    """Add the steps that roll API servers and controllers back to their previous versions. `to`
-    gives the version for each (component, host) pair.
-
-    Args:
-        draft: The plan to extend. It is refused if an API server already serves a newer minor
-            version.
-        to: The old version for each (component, host).
-        best_effort: Roll back a canary API server although it serves a newer minor version.
-    """
-    state = draft.state
-    too_new = [
-        a.host
-        for a in state.api_servers
-        if (target := to.get((API_SERVER, a.host))) is not None
-        and (m := effective_api_server_minor(a, state)) is not None
-        and m > target.minor_line
+def controllers(state: ClusterState) -> list[Controller]:
+    """Return the controllers that are part of a Kubernetes release and change in place."""
+    return [
+        c
+        for c in state.controllers
+        if c.component in CORE_CONTROLLERS and not machines.group_of(state, c.host)
     ]
-    if too_new and not best_effort:
-        draft.refuse(
-            f"API server {', '.join(too_new)} already serves the APIs of a minor version newer "
-            f"than {min(to.values()).minor_line}, so the old binary might not be able to read all "
-            "stored data. Run `pawl rollback`, which checks that first.",
-            "P005",
+
+
+def roll_back_controllers(draft: Draft, release: Version) -> None:
+    """Add a step for each controller that runs another release of the same or a later minor
+    version. Those that are down go first, and leaders go last."""
+    ordered = sorted(controllers(draft.state), key=lambda c: (c.healthy, c.component, c.leader))
+    for c in ordered:
+        current = version_of(c.component, c, draft.state)
+        if current is None or current == release or current.minor_line < release.minor_line:
+            continue
+        draft.stage("control-plane", c.host, c.component, release)
+        draft.add(
+            f"control-plane/{release}/{c.component}/{c.host}",
+            UpgradeController(
+                component=c.component, host=c.host, source=str(current), target=str(release)
+            ),
+            why="Rolls back the controller, which must not be newer than any API server.",
         )
-        return
-    # Controllers must not be newer than an API server, so they normally roll back first. A canary
-    # is a minor ahead of them already, and would be two ahead after their rollback.
-    parts = (_roll_back_controllers, _roll_back_api_servers)
-    for roll_back in reversed(parts) if best_effort else parts:
-        roll_back(draft, state, to)
 
 
-def revert_finalization(draft: Draft, to: Versions, release: Version) -> None:
-    """Add the steps that return a finalized control plane to the minor version of `release`.
+def revert_finalization(draft: Draft, release: Version) -> None:
+    """Add the steps that test the minor version of `release` on a finalized control plane.
 
     This mirrors the upgrade. The API servers emulate the old version and soak before they return
     to the old binary. Without emulation, one canary soaks with the old binary instead.
     """
     base, old = f"control-plane/{release}", release.minor_line
-    if not draft.state.groups:  # Otherwise, this step precedes the workers.
-        plan_kubeadm_config(draft, release)
-    _roll_back_controllers(draft, draft.state, to)
-    newer = {
-        a.host: version
-        for a in in_upgrade_order(draft.state)
-        if (version := version_of(API_SERVER, a, draft.state)) and version.minor_line > old
-    }
-    if draft.target.two_step and all(skew.can_emulate(v, old) for v in newer.values()):
+    roll_back_controllers(draft, release)
+    newer = [
+        (server, version)
+        for server in in_upgrade_order(draft.state)
+        if (version := version_of(API_SERVER, server, draft.state)) and version.minor_line > old
+    ]
+    if draft.target.two_step and all(skew.can_emulate(version, old) for _, version in newer):
         situation = f"the new binaries emulate {old}"
-        for host, version in newer.items():
+        for server, version in newer:
             draft.add(
-                f"{base}/emulate/{host}",
-                EmulateApiServer(host=host, target=str(version), emulate=str(old)),
+                f"{base}/emulate/{server.host}",
+                EmulateApiServer(host=server.host, target=str(version), emulate=str(old)),
                 why=f"Restarts the API server with the APIs and defaults of {old}.",
-                disruption=disruption(host, draft.state, draft.config),
+                disruption=disruption(server.host, draft.state, draft.config),
             )
     else:
-        host = in_upgrade_order(draft.state)[0].host
-        situation = f"the canary API server on {host} runs {old}"
-        canary = API_SERVER, host
-        _roll_back_api_servers(draft, draft.state, {canary: to.get(canary, release)})
+        canary, _ = newer[0]
+        situation = f"the canary API server on {canary.host} runs {old}"
+        _roll_back_api_server(draft, canary, release)
     draft.add(
         f"{base}/soak",
         Soak(scope="control-plane", seconds=draft.config.policy.soak.control_plane),
         why=f"Monitors the cluster while {situation}.",
     )
-    _roll_back_api_servers(draft, draft.state, to)
 
 
-def _roll_back_controllers(draft: Draft, state: ClusterState, to: Versions) -> None:
-    for component in CONTROLLERS:
-        for c in state.controllers:
-            current, target = version_of(c.component, c, state), to.get((component, c.host))
-            if c.component == component and current and target and current > target:
-                _roll_back_controller(draft, c, current, target)
+def roll_back_api_servers(draft: Draft, release: Version) -> None:
+    """Add a step for each API server that does not serve with the binary of `release`, except
+    those of an older minor version."""
+    for server in in_upgrade_order(draft.state):
+        _roll_back_api_server(draft, server, release)
 
 
-def _roll_back_api_servers(draft: Draft, state: ClusterState, to: Versions) -> None:
-    for server in in_upgrade_order(state):
-        current, target = version_of(API_SERVER, server, state), to.get((API_SERVER, server.host))
-        if target is None:
-            continue
-        action = UpgradeApiServer(host=server.host, source=str(current or ""), target=str(target))
-        if current == target and action.is_complete(draft.state):
-            continue
-        draft.stage("control-plane", server.host, API_SERVER, target)
-        if etcd := to.get(("etcd", server.host)):
-            draft.stage("control-plane", server.host, "etcd", etcd)
-        add_api_server_upgrade(draft, action, "Restarts the API server with the old binary.", etcd)
+def _roll_back_api_server(draft: Draft, server: ApiServer, release: Version) -> None:
+    state, host = draft.state, server.host
+    current = version_of(API_SERVER, server, state)
+    if current is None or current.minor_line < release.minor_line:
+        return
+    served = served_minors(state)[host]
+    # Ending the emulation would finalize an upgrade without its approval.
+    emulate = str(served) if served < release.minor_line else ""
+    action = UpgradeApiServer(host=host, source=str(current), target=str(release), emulate=emulate)
+    if current == release and action.is_complete(state):
+        return
+    draft.stage("control-plane", host, API_SERVER, release)
+    if etcd := _local_etcd_release(draft, host):
+        has_backup = any(isinstance(step.action, BackupEtcd) for step in draft.steps)
+        # A snapshot would wait for a broken host. The upgrade's snapshots cover that case.
+        if not has_backup and all(a.ready for a in state.api_servers):
+            why = "Takes an etcd snapshot before any member changes."
+            back_up(draft, f"control-plane/{release}/backup", why)
+        draft.stage("control-plane", host, "etcd", etcd)
+    add_api_server_upgrade(draft, action, "Restarts the API server with the old binary.", etcd)
 
 
-def _roll_back_controller(
-    draft: Draft, controller: Controller, current: Version, target: Version
-) -> None:
-    draft.stage("control-plane", controller.host, controller.component, target)
-    draft.add(
-        f"control-plane/{target}/{controller.component}/{controller.host}",
-        UpgradeController(
-            component=controller.component,
-            host=controller.host,
-            source=str(current),
-            target=str(target),
-        ),
-        why="Rolls back the controller, which must not be newer than any API server.",
+def _local_etcd_release(draft: Draft, host: str) -> Version | None:
+    """Return the release to which the host's etcd member returns while its API server is stopped.
+
+    This saves a restart, and works whichever of the two components is broken.
+    """
+    state, member = draft.state, draft.state.member(host)
+    current = version_of("etcd", member, state) if member else None
+    if current is None or not draft.target.etcd:
+        return None
+    release = Version.parse(draft.target.etcd)
+    can_share = (
+        current.minor_line > release.minor_line
+        and not needs_downgrade(state, release)
+        and not any(m.downgrade_target for m in state.members)
+        and len(state.voters) > 2
+        and {"etcd", API_SERVER} <= set(stacked.static_pods_of(host, state))
+        and stacked.is_only_etcd_endpoint(host, state)
     )
+    return release if can_share else None

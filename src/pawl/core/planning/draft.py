@@ -14,17 +14,18 @@ from typing import cast
 
 from msgspec import UNSET
 
-from pawl.core.drain.planning.node_groups import NodeGroup
+from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.drain.planning.scenario import is_only_node
 from pawl.core.model.actions import AnyAction, PublishTemplate, StageBinaries
 from pawl.core.model.actions.checkpoints import CheckpointCondition, Soak
 from pawl.core.model.binaries import Binaries
-from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.findings import Finding, finding
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.plan import Phase, Step, Target
 from pawl.core.model.rollout import PoolConcurrency, Slot
 from pawl.core.model.settings.config import Config
+from pawl.core.model.upgrade_record import PreviousVersions
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import api_server_stops
 from pawl.core.preflight import interrupted, invariants
@@ -60,11 +61,8 @@ class Draft:
     target: Target
     config: Config
     releases: Mapping[Minor, Version]
-    drain_seconds: Mapping[str, float] = field(default_factory=dict)
-    """Seconds until each node's evicted pods are Ready on other nodes, if known."""
-    has_load_balancers: bool = False
-    node_groups: tuple[NodeGroup, ...] = ()
-    """The groups of nodes that must not all be drained at once."""
+    moves: DrainForecast | None = None
+    """The forecast of the drains, if the workloads were read."""
     experience: DurationHistory = field(default_factory=dict)
     """How long steps took in earlier runs of this cluster."""
     binaries: tuple[Binaries, ...] = ()
@@ -95,15 +93,12 @@ class Draft:
     only on these steps."""
     background: tuple[str, ...] = ()
     """The IDs of the staging steps that only the next point of no return has to wait for."""
-    previous_containerd: Mapping[str, str] = field(default_factory=dict)
-    """For a rollback, the containerd version to restore on each host."""
     maintained: set[str] = field(default_factory=set)
     """The hosts whose one-time maintenance, such as a reboot, is already part of a step."""
     published: dict[tuple[str, Version], PublishTemplate] = field(default_factory=dict)
     """The template updates of the plan, by group and version."""
     staged: set[StageBinaries] = field(default_factory=set)
     """The binaries that a rollback stages before its first change."""
-    is_rollback: bool = False
     problems: list[Finding] = field(default_factory=list)
     _parallel_group: list[str] | None = None
     """The IDs of the steps in the parallel group that is being built, if any."""
@@ -111,7 +106,20 @@ class Draft:
     def includes(self, part: str) -> bool:
         """Return whether the requested upgrade includes this part of the cluster: "etcd",
         "control-plane" or "nodes"."""
-        return not self.target.only or part in self.target.only
+        return self.target.includes(part)
+
+    def selects(self, node: Node) -> bool:
+        """Return whether `--only`, `--pool` and `--node` include this node."""
+        return self.includes("nodes") and self.target.selects_node(node, self.state)
+
+    @property
+    def is_rollback(self) -> bool:
+        return self.target.previous is not UNSET
+
+    @property
+    def previous(self) -> PreviousVersions:
+        """Return the versions that the plan restores. An upgrade has none."""
+        return self.target.previous or PreviousVersions()
 
     def drains(self, node: str) -> bool:
         """Return whether an in-place step drains this node, as opposed to only cordoning it."""
@@ -177,14 +185,15 @@ class Draft:
         ) + api_server_stops.extra_shutdown_seconds(action, self.state)
         if isinstance(action, StageBinaries):
             extra_seconds += action.package_seconds(self.state, self.binaries)
-        if self.has_load_balancers and (action.REMOVES_MACHINE or action.maintenance):
+        moves = self.moves or DrainForecast()
+        if moves.has_load_balancers and (action.REMOVES_MACHINE or action.maintenance):
             node = self.state.node(action.node)
             if node and node.load_balancer_exclusion != "other":
                 # The first of the two waits in `exclude_node` overlaps with the drain.
                 wait = self.config.policy.timeouts.service_load_balancers
-                extra_seconds += wait + max(0.0, wait - self.drain_seconds.get(node.name, 0.0))
+                extra_seconds += wait + max(0.0, wait - moves.drain_seconds.get(node.name, 0.0))
         seconds, estimate_source = predict.predict_step_seconds(
-            action, self.drain_seconds, self.experience, extra_seconds
+            action, moves.drain_seconds, self.experience, extra_seconds
         )
         self._assert_invariants(step_id, action)
         self.steps.append(

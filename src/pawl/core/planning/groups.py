@@ -30,6 +30,7 @@ from pawl.core.planning.api_server_stops import HTTP1_IMPACT
 from pawl.core.planning.backups import add_point_of_no_return, back_up
 from pawl.core.planning.draft import DRAIN_IMPACT, FINALIZE_APPROVAL, ROLLBACK_CAVEAT, Draft
 from pawl.core.planning.rollout import roll_out, rollout_order
+from pawl.core.preflight.rollback_limits import api_server_versions
 
 
 def plan_control_plane_groups(draft: Draft, target: Version, *, soaks: bool = True) -> None:
@@ -40,7 +41,8 @@ def plan_control_plane_groups(draft: Draft, target: Version, *, soaks: bool = Tr
     # A machine that is down goes first. Leaders go last, so that leadership moves only once.
     leaders = {c.host for c in draft.state.controllers if c.leader}
     old.sort(key=lambda it: (draft.state.is_serving(it[1]), it[1] in leaders, it[1]))
-    if old and not draft.is_rollback:
+    is_upgrade = bool(old) and not draft.is_rollback
+    if is_upgrade:
         _guard_control_plane(draft, target, [v for g in groups for v in _versions(draft, g)])
     needs_soak = len(old) >= len(draft.state.api_servers) - 1 and soaks
     for index, (group, host) in enumerate(old):
@@ -53,20 +55,13 @@ def plan_control_plane_groups(draft: Draft, target: Version, *, soaks: bool = Tr
             )
     for group in groups:
         _verify(draft, group, target)
-    if old and not draft.is_rollback:
+    if is_upgrade:
         draft.soak_finalized(target)
 
 
 def _guard_control_plane(draft: Draft, target: Version, running: Sequence[Version]) -> None:
-    """Add the snapshot and, for a new minor version, the approval. Refuse a minor downgrade."""
+    """Add the snapshot and, for a new minor version, the approval."""
     base, new = f"control-plane/{target}", target.minor_line
-    newest = max(running, default=target).minor_line
-    if newest > new:
-        draft.refuse(
-            f"An API server already serves {newest}, so {target} might not be able to read all "
-            "stored data. Run `pawl rollback` to list the rollback paths of the upgrade run.",
-            "P005",
-        )
     back_up(draft, f"{base}/backup", "Takes an etcd snapshot before the template changes.")
     if min(running, default=target).minor_line < new:
         consequence = (
@@ -116,6 +111,22 @@ def replace_workers(draft: Draft, group: Group, target: Version, nodes: Collecti
             _replace(draft, group, node.host, target)
 
 
+def newer_template(draft: Draft, group: Group, release: Version) -> str:
+    """Return the version that a group's template may have instead of `release`, or "" if the group
+    needs no rollback. pawl cannot read a template, so its machines and the records decide."""
+    change, running = draft.previous.templates.get(group.name), _versions(draft, group)
+    if _old_hosts(draft, group, release):
+        others = [version for version in running if version != release]
+        return str(max(others)) if others else change.installed if change else str(release)
+    is_confirmed = running and not any(m.outdated for m in group.machines)
+    if change and not is_confirmed:
+        return change.installed
+    newest = max(api_server_versions(draft.state), default=release)
+    # An empty group can scale up later, and must not be newer than the API servers then.
+    is_empty = group.role == "worker" and not running and draft.includes("control-plane")
+    return str(newest) if is_empty and newest.minor_line > release.minor_line else ""
+
+
 def publish(draft: Draft, group: Group, target: Version, source: str = "") -> None:
     """Add the step that updates a group's template, unless the plan already has it. `source` is the
     template's previous version, and defaults to the version of the old machines."""
@@ -125,7 +136,7 @@ def publish(draft: Draft, group: Group, target: Version, source: str = "") -> No
     config = next((g for g in draft.config.groups if g.name == group.name), unknown)
     command, sets_version = config.publish_command, config.publish or config.version_variable
     final = draft.target.etcd if group.role == "etcd" else draft.target.kubernetes
-    is_intermediate = not draft.is_rollback and target != Version.parse(final)
+    is_intermediate = target != Version.parse(final)
     if is_intermediate and not sets_version and (command or any(m.outdated for m in group.active)):
         draft.refuse(
             f"Group {group.name} must run {target} before {final}, but pawl cannot set the "
@@ -244,9 +255,15 @@ def _old_hosts(draft: Draft, group: Group, target: Version) -> list[str]:
             return True
         if not version:
             return False
-        if machines.is_release(version, str(target)):
-            return machine.outdated and not draft.is_rollback
-        return draft.is_rollback or not keeps_newer_patch(Version.parse(version), target, running)
+        is_current = machines.is_release(version, str(target))
+        if draft.is_rollback:
+            is_kept = group.role == "worker" and not draft.target.reverts_node(
+                Version.parse(version)
+            )
+            return not (is_current or is_kept)
+        if is_current:
+            return machine.outdated
+        return not keeps_newer_patch(Version.parse(version), target, running)
 
     return sorted(m.name for m in group.active if is_old(m))
 

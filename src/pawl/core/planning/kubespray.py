@@ -65,7 +65,7 @@ def with_inventory(
         kubespray: The operator's inventory and checkout.
         uses: The configuration of the hosts, which includes their pause image.
     """
-    if not (plan.releases or plan.is_rollback or plan.target.containerd):
+    if not (plan.releases or any(step.action.maintenance.containerd for step in plan.steps)):
         return plan
     wanted = _versions(plan, final, kubespray.prefix, uses)
     if "etcd_version" in wanted and _needs_etcd_checksum(wanted["etcd_version"], kubespray):

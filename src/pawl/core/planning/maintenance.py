@@ -53,9 +53,10 @@ def for_host(draft: Draft, host: str, node: Node | None) -> Maintenance:
 def containerd_for(draft: Draft, node: Node) -> str:
     """Return the containerd version that the plan still has to install on a node, or ""."""
     host = node.host or node.name
-    previous = draft.previous_containerd.get(host)
-    if previous and previous != draft.state.installed(host, CONTAINERD).running_version:
-        return previous
+    change, installed = draft.previous.containerd.get(host), draft.state.installed(host, CONTAINERD)
+    # Any third version is a later change, which a rollback keeps.
+    if change and draft.selects(node) and installed.version in (change.previous, change.installed):
+        return "" if installed.running_version == change.previous else change.previous
     return planned_version(node, draft.state, draft.target)
 
 

@@ -33,11 +33,12 @@ def text(plan: Plan) -> str:
     """Return a summary of a plan: its versions, duration, downtime, phases, points of no return and
     findings."""
     lines = [render.title(plan), "", *render.aligned(key_facts(plan), indent="  "), ""]
-    if plan.is_rollback:  # `pawl rollback` has no option that lists the steps.
-        lines += (f"  {row}" for row in render.table(plan).splitlines())
+    phases = [("PHASE", "STEPS", "TIME", "ROLLBACK"), *_phases(plan)]
+    if plan.is_rollback:
+        lines += render.aligned([row[:3] for row in phases], "  ")
         lines += render.added_settings(plan)
     else:
-        lines += render.aligned([("PHASE", "STEPS", "TIME", "ROLLBACK"), *_phases(plan)], "  ")
+        lines += render.aligned(phases, "  ")
     points = [
         f"  {s.approval or s.action.approval}: {s.action.consequence}"
         for s in plan.steps
@@ -82,6 +83,7 @@ def key_facts(plan: Plan) -> list[tuple[str, str]]:
         facts.append(("Drains", f"{counted(len(nodes), 'node')}, respecting PodDisruptionBudgets"))
     facts += (("" if i else "Concurrency", line) for i, line in enumerate(render.concurrency(plan)))
     facts += (("" if i else "Test traffic", single_line(s)) for i, s in enumerate(plan.probe_load))
+    facts += (("" if i else "Recorded", line) for i, line in enumerate(_recorded_versions(plan)))
     if readiness := render.rollback_readiness(plan):
         facts.append(("Readiness check", readiness))
     if plan.notes:
@@ -90,6 +92,22 @@ def key_facts(plan: Plan) -> list[tuple[str, str]]:
         result = f"{relevant} to review" if relevant else "none relevant to this cluster"
         facts.append(("Release notes", f"{checked}; {result}"))
     return facts
+
+
+def _recorded_versions(plan: Plan) -> list[str]:
+    """Describe the values that a rollback takes from the record of its upgrade."""
+    if not (plan.origin and plan.origin.run and (previous := plan.target.previous)):
+        return []
+    lines = [f"the previous versions come from run {plan.origin.run}"]
+    for change in previous.add_ons:
+        if change.chart:
+            lines.append(f"{name_of(change.workload)} {change.previous} had chart {change.chart}")
+    for group, template in previous.templates.items():
+        if template.revision:
+            lines.append(f"group {group} had template revision {template.revision}")
+    if previous.kubelets:
+        lines.append(f"nodes with kubelet {', '.join(previous.kubelets)} are not changed")
+    return [single_line(line) for line in lines]
 
 
 def _has_impact(step: Step) -> bool:

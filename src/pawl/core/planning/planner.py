@@ -9,6 +9,8 @@ IDs.
 An upgrade across several minor versions first takes etcd through all of its hops, and then the
 control plane through each minor version. Nodes are upgraded at the end, and in between only if the
 skew policy requires it.
+
+A rollback is a plan for a target with older versions. `downgrade` orders its steps.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 from msgspec import UNSET
 
+from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.model import waivers as waiver_model
 from pawl.core.model.actions import PointOfNoReturn, Preflight, VerifyUpgrade
 from pawl.core.model.binaries import Binaries
@@ -33,13 +36,14 @@ from pawl.core.model.facts.effective_version import (
 from pawl.core.model.facts.host_config import FlagRejection
 from pawl.core.model.facts.kubespray import Kubespray
 from pawl.core.model.findings import Finding, Severity, Subject
-from pawl.core.model.plan import Plan, Source, Step, Target, decode
+from pawl.core.model.plan import Origin, Plan, SkippedCheck, Source, Step, Target, decode
 from pawl.core.model.release_notes import URGENT
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import add_ons, kubeadm, maintenance, restarts
 from pawl.core.planning.as_planned import as_planned, leaders, with_lost_workers
 from pawl.core.planning.control_plane import plan_control_plane
+from pawl.core.planning.downgrade import plan_downgrade, reverts_finalization
 from pawl.core.planning.downtime import announce_downtime, with_downtime
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.etcd import complete_etcd, plan_etcd
@@ -47,7 +51,8 @@ from pawl.core.planning.kubespray import uses_kubespray, with_inventory
 from pawl.core.planning.maintenance_steps import plan_maintenance
 from pawl.core.planning.node_selection import add_node_approvals, validate_selected_nodes
 from pawl.core.planning.nodes import plan_nodes
-from pawl.core.planning.rollback.paths import with_rollback_paths
+from pawl.core.planning.rollback import caveats, restore
+from pawl.core.planning.rollback.paths import as_rollback_step, with_rollback_paths
 from pawl.core.preflight import checks, interrupted, skew
 from pawl.core.preflight.access_gaps import access_gaps
 from pawl.core.preflight.checks.access import NO_UPGRADE_METHOD
@@ -151,9 +156,7 @@ def plan(
             **latest_patches_by_minor(r for r in data.releases if r.project == "etcd"),
             **{Minor.parse(m): Version.parse(v) for m, v in (releases or {}).items()},
         },
-        drain_seconds=facts.moves.drain_seconds if facts.moves else {},
-        has_load_balancers=bool(facts.moves and facts.moves.has_load_balancers),
-        node_groups=facts.moves.node_groups if facts.moves else (),
+        moves=facts.moves,
         experience=experience or {},
         binaries=facts.binaries,
         add_ons=facts.add_on_schedules(),
@@ -180,32 +183,99 @@ def plan(
         reasons += [*expired_waivers, *(p.sentence() for p in problems)]
         raise Refused(reasons, [*without_undecided_notes(blockers, notes), *problems])
     steps = _with_unique_approvals(_with_preflight(draft.steps))
-    downtime = announce_downtime(steps, facts.moves)
-    sealed = Plan(
-        cluster=state.cluster,
-        target=target,
-        source=source_of(state),
-        data_version=data_version(),
-        findings=with_downtime(findings, downtime),
-        downtime=downtime,
-        rolling_restarts=facts.moves.rolling_restarts if facts.moves else (),
+    sealed = _assemble(draft, state, with_rollback_paths(steps, state))
+    sealed = msgspec.structs.replace(
+        sealed,
+        findings=with_downtime(findings, sealed.downtime),
         waivers=used,
-        notes=tuple(j for j in evidence.notes if j.item.category in URGENT) if evidence else (),
-        validated_by=evidence.validated_by if evidence else (),
+        notes=tuple(j for j in known.notes if j.item.category in URGENT),
+        validated_by=known.validated_by,
         skipped_checks=skipped,
-        temporary_changes=evidence.moves.temporary_changes if evidence and evidence.moves else (),
-        hooks=maintenance.used_hooks(steps, config),
-        pace=config.policy.pace,
-        concurrency=tuple(draft.concurrency.values()),
         probe_load=config.probes.describe_load(3 if config.failover_addresses else 2),
-        binaries=facts.binaries,
-        restarts=restarts.count_pod_restarts(steps, state),
-        graceful_stops=draft.graceful_stops,
-        steps=with_rollback_paths(steps, state),
     )
     if uses_kubespray(state, config):
         sealed = with_inventory(sealed, draft.state, kubespray or Kubespray(), known.uses)
-    sealed = restarts.with_api_downtime(sealed, state, config).with_digest()
+    return _seal(sealed, state, config)
+
+
+def plan_rollback(
+    state: ClusterState,
+    target: Target,
+    config: Config,
+    origin: Origin,
+    *,
+    moves: DrainForecast | None = None,
+    binaries: tuple[Binaries, ...] = (),
+    kubespray: Kubespray | None = None,
+    restored: restore.RestoredVersions | None = None,
+) -> Plan | None:
+    """Return the plan for a rollback's target, or None if the cluster has reached it.
+
+    Unlike `plan`, this does not require a healthy cluster, because a rollback often repairs one.
+
+    Args:
+        state: The observed cluster state.
+        target: The result of `rollback.target.choose_target`.
+        config: The cluster's pawl.yaml.
+        origin: The upgrade to name in the plan. It does not affect the steps.
+        moves: The forecast of the drains.
+        binaries: The checksums that were approved with the upgrade.
+        kubespray: The format of the operator's Kubespray inventory.
+        restored: The versions to stage for a snapshot restore that follows the plan.
+
+    Raises:
+        Refused: The cluster cannot return to the target safely.
+    """
+    draft = Draft(
+        state=state, target=target, config=config, releases={}, moves=moves, binaries=binaries
+    )
+    restore.stage_restored_versions(draft, restored or {})
+    _steps(draft)
+    if draft.problems:
+        raise Refused([p.sentence() for p in draft.problems], draft.problems)
+    if len(draft.steps) == 1:
+        return None
+    from_minor = Minor.parse(target.kubernetes) + 1 if reverts_finalization(state, target) else ""
+    sealed = _assemble(draft, state, tuple(map(as_rollback_step, draft.steps)))
+    sealed = msgspec.structs.replace(
+        sealed,
+        origin=msgspec.structs.replace(origin, from_minor=str(from_minor)),
+        findings=with_downtime(caveats.warnings(draft, state, origin), sealed.downtime),
+        skipped_checks=tuple(
+            SkippedCheck(name="drains", why=f"{u.source} could not be read: {u.why}")
+            for u in (moves.unread if moves else ())
+        ),
+    )
+    if uses_kubespray(state, config):
+        sealed = with_inventory(sealed, draft.state, kubespray or Kubespray())
+    return _seal(sealed, state, config)
+
+
+def _assemble(draft: Draft, state: ClusterState, steps: tuple[Step, ...]) -> Plan:
+    """Return the plan for a finished draft, without findings. `state` precedes its first step."""
+    moves = draft.moves
+    identities = {name: change.identity for name, change in draft.previous.templates.items()}
+    return Plan(
+        cluster=state.cluster,
+        target=draft.target,
+        source=source_of(state, identities),
+        data_version=data_version(),
+        downtime=announce_downtime(steps, moves),
+        rolling_restarts=moves.rolling_restarts if moves else (),
+        temporary_changes=moves.temporary_changes if moves else (),
+        hooks=maintenance.used_hooks(steps, draft.config),
+        pace=draft.config.policy.pace,
+        concurrency=tuple(draft.concurrency.values()),
+        binaries=draft.binaries,
+        restarts=restarts.count_pod_restarts(steps, state),
+        graceful_stops=draft.graceful_stops,
+        steps=steps,
+    )
+
+
+def _seal(plan: Plan, state: ClusterState, config: Config) -> Plan:
+    """Add the API downtime and the digest, and validate every name and version."""
+    sealed = restarts.with_api_downtime(plan, state, config).with_digest()
     try:
         return decode(msgspec.json.encode(sealed))
     except ValueError as error:
@@ -241,6 +311,11 @@ def _is_already_reported(problem: Finding, blockers: Sequence[Finding]) -> bool:
 
 
 def _steps(draft: Draft) -> None:
+    if draft.is_rollback:
+        plan_downgrade(draft)
+        why = "Verifies that every component runs its previous version."
+        draft.add("verify", VerifyUpgrade(), why=why)
+        return
     if not interrupted.out_of_service(draft.state, draft.target):  # else, end the outage first
         maintenance.stage_containerd(draft)
     add_ons.plan_configured_add_ons(draft, "before")
@@ -385,9 +460,9 @@ def _upgrade_lagging_nodes(draft: Draft, hop: Version) -> None:
         plan_nodes(draft, min(present))
 
 
-def source_of(state: ClusterState, upgrade: Source | None = None) -> Source:
+def source_of(state: ClusterState, identities: Mapping[str, str] = {}) -> Source:
     """Summarize the cluster state that a plan is based on, including versions and a fingerprint.
-    A rollback passes the source of its `upgrade`, because it must change the same groups."""
+    A rollback passes the groups' `identities` at the upgrade, because it must change those."""
     return Source(
         taken_at=state.taken_at,
         fingerprint=fingerprint(state),
@@ -397,7 +472,8 @@ def source_of(state: ClusterState, upgrade: Source | None = None) -> Source:
         disks={h.name: h.etcd_data for h in state.hosts if h.etcd_data},
         leaders=leaders(state),
         pool_sizes=pool_sizes(state),
-        groups={g.name: planned_group(state, g, upgrade) for g in state.groups} or msgspec.UNSET,
+        groups={g.name: planned_group(state, g, identities.get(g.name, "")) for g in state.groups}
+        or msgspec.UNSET,
         placement={n.name: (n.host or n.name, state.pool_of(n), n.zone) for n in state.nodes},
         cordoned={n.name: n.unschedulable for n in state.nodes},
     )

@@ -21,6 +21,7 @@ from pawl.core.model.actions import (
     Soak,
 )
 from pawl.core.model.durations import format_duration
+from pawl.core.model.facts import images
 from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding
@@ -47,7 +48,7 @@ PHASES: dict[Phase, str] = {
 MAX_SIMILAR_STEPS, SHOWN_SIMILAR_STEPS = 12, 4
 """If a plan has more than `MAX_SIMILAR_STEPS` similar steps in a row, its text output shows only
 the first `SHOWN_SIMILAR_STEPS` of them."""
-NOT_READINESS_CODES = ("PAWL-C029", "PAWL-U020", "PAWL-U021", "PAWL-W")
+NOT_READINESS_CODES = ("PAWL-B009", "PAWL-B010", "PAWL-C029", "PAWL-U020", "PAWL-U021", "PAWL-W")
 """The code prefixes of the findings that describe a rollback's effects instead of its readiness."""
 
 
@@ -68,7 +69,7 @@ def describe_target(plan: Plan) -> str:
             old = first_versions.setdefault(action.workload, action.old)
             parts += [] if action.later else [f"{name_of(action.workload)} {old} -> {action.new}"]
         elif isinstance(action, SetAddOnImages):
-            parts.append(f"{name_of(action.workload)} -> previous image")
+            parts.append(f"{name_of(action.workload)} -> {images.version_of(action.images[0][1])}")
     runtimes = [s.action.maintenance for s in plan.steps if s.action.maintenance.containerd]
     if runtimes:
         current = ", ".join(sorted({work.previous_containerd for work in runtimes}))
@@ -84,9 +85,7 @@ def describe_target(plan: Plan) -> str:
         parts.append("etcd defragmentation")
     if t.only:
         parts.append(f"only {', '.join(t.only)}")
-    elif plan.is_rollback and t.kubernetes and all(s.phase != "control-plane" for s in plan.steps):
-        parts.append("API servers unchanged")
-    parts += t.selection
+    parts += [abbreviate(t.selection, 5)] if t.selection else []
     if t.confirm_nodes:
         parts.append("an approval for each node")
     if t.allow_untested:

@@ -69,7 +69,7 @@ def roll_out(
         for node in nodes:
             add_steps(node)
         return
-    groups = [g for g in draft.node_groups if g.limit < limit]
+    groups = [g for g in (draft.moves.node_groups if draft.moves else ()) if g.limit < limit]
 
     def add_node(node: Node, after: tuple[str, ...]) -> tuple[str, ...]:
         workloads = {g.workload: g.limit for g in groups if node.name in g.nodes}

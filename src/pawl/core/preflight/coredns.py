@@ -26,3 +26,22 @@ def migration_obstacle(state: ClusterState, minor: Minor) -> str | None:
     if all(release.version != running for release in corefile.shipped().releases):
         return f"runs {running}, which kubeadm {minor} does not recognize as a CoreDNS release"
     return None
+
+
+def previous_version(running: str, release: Version, recorded: str | None) -> str:
+    """Return the CoreDNS version after a return to the Kubernetes `release`.
+
+    A version that kubeadm did not install is the operator's choice, and stays. Patch releases of
+    kubeadm can bundle the CoreDNS patch release of a later minor version.
+
+    Args:
+        running: The version that runs now.
+        release: The Kubernetes release.
+        recorded: The version from before the upgrade, if known.
+    """
+    previous = recorded or KUBEADM_COREDNS.get(release.minor_line, running)
+    minors = (release.minor_line, release.minor_line + 1)
+    lines = {Minor.parse(KUBEADM_COREDNS[m]) for m in minors if m in KUBEADM_COREDNS}
+    if running not in KUBEADM_COREDNS.values() or Minor.parse(running) not in lines:
+        return running
+    return min(running, previous, key=Version.parse)

@@ -13,7 +13,6 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine, PlannedGroup
 from pawl.core.model.facts.machines import added_machines
 from pawl.core.model.findings import Finding, Subject, finding
-from pawl.core.model.plan import Source
 from pawl.core.model.plural import abbreviate
 
 ETCD_LOCATION, UNFINISHED = "PAWL-G017", "PAWL-G018"
@@ -53,11 +52,12 @@ def runs_no_etcd(state: ClusterState, group: Group, machines: Collection[Machine
     return HOLDS
 
 
-def planned_group(state: ClusterState, group: Group, upgrade: Source | None) -> PlannedGroup:
-    """Return a plan's record of a group. A rollback keeps the identity from its `upgrade`."""
+def planned_group(state: ClusterState, group: Group, identity: str = "") -> PlannedGroup:
+    """Return a plan's record of a group. A rollback passes the `identity` at the upgrade."""
     added = {m.id for m in added_machines(state, group)}
     return PlannedGroup(
-        identity=(upgrade.group(group.name).identity if upgrade else "") or group.identity,
+        identity=identity or group.identity,
+        revision=group.revision,
         established=tuple(m.id for m in group.machines if m.id not in added),
     )
 

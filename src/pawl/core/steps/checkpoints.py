@@ -17,7 +17,7 @@ from pawl.core.drain.planning.forecast import (
 )
 from pawl.core.engine import ownership
 from pawl.core.engine.context import Context
-from pawl.core.engine.upgrade_records import record_rollback
+from pawl.core.engine.upgrade_records import record_restored_templates, record_rollback
 from pawl.core.model import waivers
 from pawl.core.model.actions import (
     CheckRollbackReadiness,
@@ -395,6 +395,7 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
     if ctx.plan.is_rollback:
         await temporary_changes.revert_changes(ctx, include_in_use=True)
         await record_rollback(ctx.ports, ctx.plan)
+        await record_restored_templates(ctx.ports, ctx.plan, ctx.state)
     await cordons.restore_scale_down(ctx)
 
     async def blocker() -> str | None:

@@ -67,14 +67,6 @@ class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
         """Return the kubelet's release, which contains kubeadm."""
         return host_components(self.host, self.target, "kubelet")
 
-    def changed(self, state: ClusterState) -> dict[str, Images]:
-        """Return the previous container images of each add-on workload whose images have changed
-        since the plan was made."""
-        current = {a.workload: a.images for a in state.add_ons}
-        return {
-            w: previous for w, previous in self.old.items() if current.get(w, previous) != previous
-        }
-
     def rollout_seconds(self, state: ClusterState) -> float:
         """Estimate the rollout's seconds. All control plane nodes get kube-proxy at once."""
         if add_ons.KUBE_PROXY not in self.old:

@@ -129,10 +129,12 @@ class PlannedGroup(Fact, frozen=True, kw_only=True):
 
     Attributes:
         identity: Its `Group.identity`.
+        revision: Its `Group.revision`.
         established: The IDs of its machines, except those that an unfinished replacement added.
     """
 
     identity: str = ""
+    revision: str = ""
     established: tuple[str, ...] = ()
 
 

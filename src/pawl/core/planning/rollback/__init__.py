@@ -1,10 +1,9 @@
-"""Determines the available rollback paths and builds rollback plans.
+"""Chooses the target of a rollback, and describes rollbacks. `planning.planner` plans them.
 
-The plan's text, approvals, `pawl rollback` and the report all use this package.
-
-    undo      how to roll back each kind of step, given the current cluster state
-    scope     the changes outside the run that must also be rolled back
-    paths     the rollback paths that are available now, cheapest first
-    steps     the plan that executes a rollback path
-    restore   the commands that restore an etcd snapshot, as a last resort
+records   the versions that a run replaced
+target    the target of a rollback, from the operator's request and those records
+caveats   the warnings of a rollback plan
+paths     the rollback that an upgrade plan shows for each step
+advice    the rollback that a stopped run recommends
+restore   the commands that restore an etcd snapshot, as a last resort
 """

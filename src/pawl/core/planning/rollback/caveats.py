@@ -2,67 +2,106 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.model.actions.groups import GroupAction
-from pawl.core.model.findings import Finding, Severity, finding
-from pawl.core.model.plan import Plan, Step
+from pawl.core.model.facts.add_ons import KUBE_PROXY, release_of
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Finding, Severity, Subject, finding
+from pawl.core.model.plan import Origin
+from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.model.version import Version
-from pawl.core.planning.downtime import announce_downtime, with_downtime
-from pawl.core.planning.rollback.undo import StepRollback
-from pawl.core.preflight import canary
+from pawl.core.model.version_table import KUBEADM_COREDNS
+from pawl.core.planning.draft import Draft
+from pawl.core.planning.rollback.paths import describe_best_effort
+from pawl.core.preflight import coredns, rollback_limits
+from pawl.core.preflight.checks.etcd_store import downgrade_flag_warnings
+from pawl.core.preflight.deletions import unfinished_replacements
 
-TRANSIENT_CODES = ("PAWL-W000", "PAWL-W103", "PAWL-W117", "PAWL-W122", "PAWL-W127")
-"""The findings about unreadable or unhealthy workloads, which a rollback does not inherit."""
+
+def warnings(draft: Draft, state: ClusterState, origin: Origin) -> Iterator[Finding]:
+    """Yield the warnings for a finished draft. `state` is the cluster before its first step."""
+    if draft.target.kubernetes and draft.includes("control-plane"):
+        yield from _downgrade_warnings(Version.parse(draft.target.kubernetes), state, origin)
+    yield from _kept_versions(draft)
+    yield from _drain_warnings(draft)
+    yield from downgrade_flag_warnings(state, draft.target.etcd)
+    replaced = {*draft.previous.templates, *(group for group, _ in draft.published)}
+    yield from (f for f in unfinished_replacements(state, replaced) if not f.is_blocking)
 
 
-def drain_warnings(
-    upgrade: Plan, steps: Sequence[Step], moves: DrainForecast | None
-) -> tuple[Finding, ...]:
-    """Return the findings about the drains in a rollback's `steps`, with blockers as warnings.
+def _downgrade_warnings(release: Version, state: ClusterState, origin: Origin) -> Iterator[Finding]:
+    minor = release.minor_line
+    if not rollback_limits.serves_newer(state, minor):
+        return
+    if rollback_limits.is_canary_stage(state, minor):
+        remedy = "If the old binary fails, restore the etcd snapshot from before the canary."
+        yield finding("C029", "control plane", describe_best_effort(release), remedy, warn=True)
+    else:
+        yield finding(
+            "C029",
+            "control plane",
+            f"returns to {minor} with its current data. Kubernetes does not support "
+            "downgrades in general, and version emulation is an alpha feature. On real clusters, "
+            "pawl has been tested only from 1.34 to 1.33 and from 1.31 to 1.30.",
+            "If the old version fails, upgrade again.",
+            warn=True,
+        )
+    if not origin.run:
+        yield finding(
+            "B009",
+            "cluster history",
+            f"pawl has no record of the upgrade to {minor + 1}. It cannot confirm that the cluster "
+            f"ran {release} before, or that it never ran {minor + 2}.",
+            "Check both in your own records, and roll back your other add-ons yourself.",
+            warn=True,
+        )
 
-    Without a new forecast in `moves`, the findings of the upgrade apply, like its downtime.
-    """
-    if moves is None:
-        found = upgrade.findings if any(s.action.node for s in steps) else ()
-        lasting = (f for f in found if not f.waived and f.code not in TRANSIENT_CODES)
-        return tuple(f for f in lasting if f.code.startswith("PAWL-W"))
+
+def _kept_versions(draft: Draft) -> Iterator[Finding]:
+    """Yield a warning for each add-on and runtime that does not return to its previous version."""
+
+    def kept(subject: Subject | str, running: str, previous: str, why: str) -> Finding:
+        message = f"stays at {running} instead of returning to {previous}, because {why}."
+        remedy = "Check that this version supports the Kubernetes version after the rollback."
+        return finding("B010", subject, message, remedy, warn=True)
+
+    final, changes = draft.state, draft.previous.add_ons
+    is_whole = not draft.target.only
+    for workload, oldest in {change.workload: change for change in changes}.items():
+        running = release_of(final.add_on(workload))
+        if not running or running == oldest.previous:
+            continue
+        if all((c.workload, c.installed) != (workload, running) for c in changes):
+            why = "it was changed after the upgrade"
+        elif is_whole or oldest.is_irreversible:
+            why = "its vendor does not support a downgrade"
+        else:
+            why = "this partial rollback does not include it"
+        yield kept(workload, running, oldest.previous, why)
+    if draft.target.kubernetes and is_whole:
+        release = Version.parse(draft.target.kubernetes)
+        dns = draft.previous.coredns or KUBEADM_COREDNS.get(release.minor_line)
+        for workload, previous in ((KUBE_PROXY, str(release)), (coredns.WORKLOAD, dns)):
+            running = release_of(final.add_on(workload))
+            if running and previous and Version.parse(running) > Version.parse(previous):
+                yield kept(workload, running, previous, "the upgrade did not install it")
+    for host, change in draft.previous.containerd.items():
+        running = final.installed(host, CONTAINERD).version
+        if running not in ("", change.previous, change.installed):
+            why = "it was changed after the upgrade"
+            yield kept(Subject(CONTAINERD, host=host), running, change.previous, why)
+
+
+def _drain_warnings(draft: Draft) -> Iterator[Finding]:
+    """Yield the findings about the drains, with blockers as warnings."""
     stops_pods = any(
-        isinstance(a, GroupAction) or a.maintenance.containerd or a.maintenance.reboot != "never"
-        for a in (s.action for s in steps)
+        isinstance(a, GroupAction) or a.maintenance.containerd
+        for a in (step.action for step in draft.steps)
     )
-    current = (o.without_details() for o in moves.obstacles if stops_pods or o.code != "PAWL-W125")
-    return with_downtime(
-        (replace(f, severity=Severity.WARNING) if f.is_blocking else f for f in current),
-        announce_downtime(steps, moves),
-    )
-
-
-def downgrade_warning(release: Version) -> Finding:
-    """Return the warning for a finalized upgrade that returns to `release`."""
-    return finding(
-        "C029",
-        "control plane",
-        f"returns to {release.minor_line} with its current data. Kubernetes does not support "
-        "downgrades in general, and version emulation is an alpha feature. On real clusters, pawl "
-        "has been tested only from 1.34 to 1.33 and from 1.31 to 1.30.",
-        "If the old version fails, upgrade again.",
-        warn=True,
-    )
-
-
-def best_effort_warning(step: Step, rollback: StepRollback) -> Finding:
-    """Return the warning for the rollback of the step that upgraded a canary API server."""
-    backup = f"{step.id.partition('/upgrade/')[0]}/{canary.BACKUP}"
-    if isinstance(step.action, GroupAction):
-        backup = f"control-plane/{step.action.target}/backup"
-    return Finding(
-        code="PAWL-C029",
-        severity=Severity.WARNING,
-        subject="control plane",
-        message=rollback.path.description,
-        remedy=f"If the old binary fails, restore the etcd snapshot of step {backup}.",
-    )
+    for obstacle in draft.moves.obstacles if draft.moves else ():
+        if stops_pods or obstacle.code != "PAWL-W125":
+            found = obstacle.without_details()
+            yield replace(found, severity=Severity.WARNING) if found.is_blocking else found

@@ -19,14 +19,14 @@ from __future__ import annotations
 import hashlib
 import posixpath
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from importlib import resources
 from itertools import dropwhile
 from typing import Literal
 
 import msgspec
 
-from pawl.core.model.actions import UpgradeApiServer
+from pawl.core.model.actions import StageBinaries, UpgradeApiServer
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import BackupRecord
 from pawl.core.model.facts.cluster import ClusterState
@@ -34,8 +34,11 @@ from pawl.core.model.plan import Plan, Step
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning.api_server_stops import API_SERVER
+from pawl.core.planning.draft import Draft
 from pawl.core.planning.rollback import pods
-from pawl.core.planning.rollback.steps import RestoredVersions
+
+RestoredVersions = Mapping[tuple[str, str], str]
+"""The version that each component on each host runs after an etcd snapshot restore."""
 
 _ADD_HOST = "Add the host under `hosts`."
 MEMBER_SCRIPT = resources.files("pawl.core.planning.rollback").joinpath("restore.sh").read_text()
@@ -137,12 +140,25 @@ def versions_after_restore(
         upgrade = first_upgrades.get(server.host)
         if upgrade is None or not (source := upgrade.action.source):
             continue
-        # A later hop is usually rolled back first, but not if its rollback failed in a rehearsal.
         selected = state.installed(server.host, API_SERVER).selected_version
         if upgrade.id.startswith(hop) or selected not in ("", source):
             controllers = [c.component for c in state.controllers if c.host == server.host]
             versions |= {(c, server.host): source for c in (API_SERVER, *controllers)}
     return versions
+
+
+def stage_restored_versions(draft: Draft, versions: RestoredVersions) -> None:
+    """Add the steps that stage the binaries that will run after a restore."""
+    for (component, host), version in versions.items():
+        facts = draft.state.host(host)
+        if facts is None or facts.group or facts.component(component).selected_version == version:
+            continue  # The host is replaced, or already has this version.
+        draft.add(
+            f"restore/stage/{component}/{host}",
+            StageBinaries(host=host, component=component, version=version),
+            phase="etcd" if component == "etcd" else "control-plane",
+            why="Stages the binary that will run after the snapshot is restored.",
+        )
 
 
 def bump_for(version: str, snapshot_revision: int, current_revision: int | None) -> int:

@@ -70,6 +70,8 @@ CODES: dict[str, str] = {
     "PAWL-B006": "a rollback readiness check could not read its data",
     "PAWL-B007": "the old version fails in the rehearsal of the rollback",
     "PAWL-B008": "a running component would not restart in a rollback",
+    "PAWL-B009": "pawl has no record of the upgrade",
+    "PAWL-B010": "a rollback keeps a component's version",
     "PAWL-C029": "the rollback is best effort",
     "PAWL-G012": "a template would skip an intermediate version",
     "PAWL-P001": "the target cannot be reached as requested",

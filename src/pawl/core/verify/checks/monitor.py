@@ -36,7 +36,7 @@ from pawl.core.model.run_state import GATES, RunState
 from pawl.core.model.settings.policy import MetricChecksPolicy
 from pawl.core.model.verification import MetricEvaluation, MetricResult
 from pawl.core.model.version import Version
-from pawl.core.planning.rollback import paths
+from pawl.core.planning.rollback import advice
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.journal import RunLog
 from pawl.core.preflight.versions import version_of
@@ -227,7 +227,7 @@ class MetricCheckMonitor:
             first = next(r for r in evaluation.failed if r.key in confirmed)
             # No step has started since the first, unconfirmed failure.
             view = msgspec.structs.replace(run_state, regression_began=self._journal.stamp()["at"])
-            rollback = paths.rollback_advice(self._plan, view, self._state())
+            rollback = advice.rollback_advice(self._plan, view, self._state())
             self._pause(f"A metric check failed: {first.why} {rollback}")
         elif self._unavailable_since is not None and not waived:
             outage = anyio.current_time() - self._unavailable_since

@@ -1,0 +1,68 @@
+"""Read what a rollback starts from: the cluster state, and the records of earlier runs."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from pawl.app.observe import observe_with_retry
+from pawl.app.report import recent_runs
+from pawl.core.engine import upgrade_records
+from pawl.core.engine.cluster_ports import ClusterPorts
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan
+from pawl.core.model.run_state import ENDED, RunState
+from pawl.core.model.upgrade_record import UpgradeRecord
+from pawl.core.planning.rollback.records import records_of
+
+
+class History(Struct, frozen=True, kw_only=True):
+    """The cluster and its earlier runs.
+
+    Attributes:
+        upgrades: The records from the journal and from the cluster, newest first.
+        stored: The records in the cluster.
+        unfinished: The latest run in the journal, unless it has ended.
+    """
+
+    state: ClusterState
+    upgrades: tuple[UpgradeRecord, ...]
+    stored: upgrade_records.Records
+    unfinished: RunState | None
+
+
+async def read_history(cluster: ClusterPorts, requested_run: str = "") -> History:
+    """Observe the cluster, and merge its records with those in the journal. `requested_run` is
+    included even if it is old or has changed nothing."""
+    journal = cluster.journal
+    state = await observe_with_retry(cluster.observer, cluster.clock)
+    stored = await upgrade_records.read(cluster.kube, state)
+    plans = dict(recent_runs(journal))
+    if requested_run in journal.runs():
+        plans[requested_run] = journal.plan(read_run_state(journal, requested_run).plan, past=True)
+    upgrades: list[UpgradeRecord] = []
+    unfinished = None
+    for index, (run, plan) in enumerate(plans.items()):
+        view = read_run_state(journal, run)
+        if index == 0 and view.outcome not in ENDED:
+            unfinished = view
+        for record in reversed(records_of(plan, run, view)):
+            if record.has_changes or view is unfinished or run == requested_run:
+                upgrades.append(record)
+    # The journal takes precedence, because only it shows which steps have started.
+    upgrades += (record for record in reversed(stored.upgrades) if record.run not in plans)
+    upgrades.sort(key=lambda record: -record.at)
+    return History(
+        state=stored.with_floor(state),
+        upgrades=tuple(upgrades),
+        stored=stored,
+        unfinished=unfinished,
+    )
+
+
+def journal_run(cluster: ClusterPorts, run: str) -> tuple[Plan, RunState] | None:
+    """Return a run's plan and progress, or None if the journal does not have the run."""
+    if run not in cluster.journal.runs():
+        return None
+    view = read_run_state(cluster.journal, run)
+    return cluster.journal.plan(view.plan, past=True), view

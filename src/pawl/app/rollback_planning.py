@@ -1,0 +1,111 @@
+"""Supply the planner's inputs for a rollback's target, and check the resulting plan."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from msgspec.structs import replace
+
+from pawl.app.cluster import Cluster
+from pawl.app.restart_checks import with_restart_checks
+from pawl.app.rollback_history import journal_run
+from pawl.app.rollback_readiness import with_readiness
+from pawl.app.template_preview import require_publishable
+from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
+from pawl.core.engine import plan_records
+from pawl.core.engine.checksums import with_rollback_checksums
+from pawl.core.model.errors import Refused, Unreachable
+from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.facts.kubespray import Kubespray
+from pawl.core.model.findings import Finding
+from pawl.core.model.plan import Origin, Plan, Target
+from pawl.core.model.similar_findings import merge_unread
+from pawl.core.model.version import Version
+from pawl.core.planning import planner
+from pawl.core.planning.downgrade import reverts_finalization
+from pawl.core.planning.kubespray import version_prefix
+from pawl.core.planning.rollback.restore import RestoredVersions
+from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
+from pawl.core.preflight import interrupted
+from pawl.core.preflight.deletions import ETCD_LOCATION
+from pawl.core.preflight.excluded_workers import exclude
+from pawl.core.preflight.rollback_checks import rollback_preflight
+
+
+async def plan_for_target(
+    cluster: Cluster,
+    state: ClusterState,
+    target: Target,
+    origin: Origin,
+    report: ProgressCallback = ignore_progress,
+    restored: RestoredVersions | None = None,
+) -> Plan | None:
+    """Return the rollback plan for a target, or None if the cluster has reached it.
+
+    `report` receives the progress of the readiness checks. See `planner.plan_rollback` for the
+    other arguments.
+
+    Raises:
+        Refused: Part of the cluster cannot be read, or the cluster is not ready for the rollback.
+        ArtifactError: An old release cannot be downloaded.
+    """
+    state = _readable_part(cluster, state, target)
+    make = partial(planner.plan_rollback, state, target, cluster.config, origin, restored=restored)
+    waived: list[Finding] = []
+    # Others may be able to write to the journal, so the hosts must confirm the upgrade's plan.
+    if (found := journal_run(cluster, origin.run)) and await plan_records.read(cluster, found[0]):
+        upgrade, view = found
+        kubespray = Kubespray(prefix=version_prefix(upgrade))
+        make = partial(make, binaries=upgrade.binaries, kubespray=kubespray)
+        # The workload waivers of a completed upgrade may have expired or been revoked since.
+        is_past = view.outcome == "done" and reverts_finalization(state, target)
+        codes = ETCD_LOCATION if is_past else ("PAWL-W", ETCD_LOCATION)
+        waived = [f for f in upgrade.findings if f.waived and f.code.startswith(codes)]
+    plan = make()
+    if plan and any(step.action.node for step in plan.steps):
+        plan = make(moves=await _forecast_drains(cluster, plan, state))
+    if plan is None:
+        return None
+    plan = replace(plan, findings=(*plan.findings, *waived))
+    await require_publishable(state, plan, cluster.templates)
+    plan = await with_rollback_checksums(plan, state, cluster.artifacts, cluster.runtime)
+    if plan.origin and plan.origin.from_minor:
+        return await with_readiness(cluster, plan, state, report)
+    warnings = rollback_preflight(plan, state, cluster.config)
+    return replace(plan, findings=(*plan.findings, *warnings)).with_digest()
+
+
+def _readable_part(cluster: Cluster, state: ClusterState, target: Target) -> ClusterState:
+    """Return the state without the unavailable workers that need no rollback. Raise `Refused` if
+    anything else is unreadable, other than components that an interrupted run has stopped."""
+    repairable = [
+        node.name
+        for node in state.nodes
+        if target.kubernetes and node.kubelet and target.reverts_node(Version.parse(node.kubelet))
+        if (host := state.host(node.host)) and not host.ssh_failed
+    ]
+    state = exclude(state, target, cluster.config.policy.limits, busy=repairable).apply(state)
+    if unavailable := interrupted.unexplained(state, target):
+        reasons = [
+            f"{source} could not be read: {why}" for source, why in merge_unread(unavailable)
+        ]
+        reasons.append(
+            "pawl needs the full cluster state to plan a rollback. "
+            "Restore the unavailable components first. Remove a worker that is permanently lost "
+            "with `kubectl delete node NAME`."
+        )
+        raise Refused(reasons)
+    return state
+
+
+async def _forecast_drains(cluster: Cluster, plan: Plan, state: ClusterState) -> DrainForecast:
+    """Predict a rollback's drains, because the workloads may have changed since the upgrade."""
+    nodes = tuple(s.action.node for s in plan.steps if s.action.node)
+    try:
+        facts = await with_restart_checks(cluster.kube, await cluster.workloads.read(), nodes)
+    except Unreachable as error:  # Each drain reads the workloads again.
+        return DrainForecast(unread=(Unread(source="workloads", why=str(error)),))
+    runtime = max(step.action.maintenance.containerd for step in plan.steps)
+    target = Target(kubernetes=plan.target.kubernetes, containerd=runtime, nodes=nodes)
+    timeout = cluster.config.policy.timeouts.eviction
+    return forecast_drains(facts, state, target, pace=plan.pace, eviction_timeout=timeout)

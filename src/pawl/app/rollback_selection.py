@@ -1,0 +1,256 @@
+"""Choose the target of a rollback, and plan it without running it."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from pawl.app.check.release_data import release_data_for
+from pawl.app.cluster import Cluster
+from pawl.app.releases import known_releases
+from pawl.app.rollback_history import History, journal_run, read_history
+from pawl.app.rollback_planning import plan_for_target
+from pawl.app.rollback_restore import Restore, prepare_restore, restorable_snapshots
+from pawl.core.model.actions import PointOfNoReturn
+from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import finding
+from pawl.core.model.plan import Origin, Plan, Target
+from pawl.core.model.run_state import ENDED, resume_command
+from pawl.core.model.upgrade_record import UpgradeRecord
+from pawl.core.model.version import Version
+from pawl.core.planning.downgrade import reverts_finalization
+from pawl.core.planning.draft import Draft
+from pawl.core.planning.node_selection import validate_selected_nodes
+from pawl.core.planning.rollback.paths import describe_failed_rehearsal
+from pawl.core.planning.rollback.target import RollbackRequest, choose_target, previous_etcd
+from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
+from pawl.core.ports.lock import check_free
+from pawl.core.preflight import canary, etcd
+from pawl.core.preflight.rollback_limits import api_server_versions
+from pawl.core.release_data.rows import latest_patches_by_minor
+
+LATEST = RollbackRequest()
+
+
+class Alternative(Struct, frozen=True):
+    """Another rollback. `purpose` starts with "To"."""
+
+    purpose: str
+    request: RollbackRequest
+
+    def __str__(self) -> str:
+        return f"{self.purpose}:\n    {self.request.command}"
+
+
+class RollbackSelection(Struct, frozen=True, kw_only=True):
+    """A rollback that is ready to run. Without a `plan` or a `restore`, nothing is left to do.
+
+    Attributes:
+        run: The run that is reverted, or "" if pawl has no record of the upgrade.
+        request: A request that selects this rollback explicitly.
+        state: The cluster state from which the rollback was planned.
+    """
+
+    run: str
+    request: RollbackRequest
+    state: ClusterState
+    plan: Plan | None = None
+    restore: Restore | None = None
+    alternatives: tuple[Alternative, ...] = ()
+
+
+async def find_rollback(
+    cluster: Cluster,
+    request: RollbackRequest = LATEST,
+    report: ProgressCallback = ignore_progress,
+    *,
+    may_guess: bool = True,
+) -> RollbackSelection:
+    """Plan a rollback and save the plan in the journal, without running it.
+
+    Args:
+        cluster: The cluster to roll back.
+        request: The target and the parts to roll back.
+        report: Receives the progress of the readiness checks.
+        may_guess: Whether the operator reviews the plan before it runs. If not, the request must
+            name its target, except to revert an unfinished upgrade in this journal.
+
+    Raises:
+        Refused: A run is in progress, or the rollback is impossible or ambiguous. The error lists
+            the alternatives.
+    """
+    check_free(cluster.lock)
+    history = await read_history(cluster, request.run)
+    selection = await select_rollback(cluster, history, request, report, may_guess=may_guess)
+    if selection.plan:
+        cluster.journal.save_plan(selection.plan)
+    elif not selection.restore and (view := history.unfinished):
+        reason = f"PAWL-P008 There is nothing to roll back, but run {view.run} is unfinished."
+        remedy = f"To end it and revert its temporary changes:\n    pawl runs abort {view.run}"
+        if view.is_rollback:
+            remedy = f"To complete it:\n    {resume_command(view.run)}"
+        raise Refused([f"{reason} {remedy}", *map(str, selection.alternatives)])
+    return selection
+
+
+async def select_rollback(
+    cluster: Cluster,
+    history: History,
+    request: RollbackRequest,
+    report: ProgressCallback = ignore_progress,
+    *,
+    may_guess: bool = True,
+) -> RollbackSelection:
+    """Return the result of `find_rollback` for a known history, without storing anything."""
+    state = history.state
+    _validate(cluster, history, request)
+    newest = latest_patches_by_minor(known_releases(release_data_for(cluster.config))[0])
+    target, reverted = choose_target(request, history.upgrades, state, newest)
+    record = next((r for r in reverted if request.run in ("", r.run)), None)
+    run = record.run if record else ""
+    explicit = request
+    if not (request.run or request.names_version):
+        by_version = replace(request, kubernetes=target.kubernetes)
+        is_same = (
+            target.kubernetes
+            and not request.snapshot
+            and (choose_target(by_version, history.upgrades, state, newest)[0] == target)
+        )
+        explicit = by_version if is_same or not run else replace(request, run=run)
+        if not (may_guess or _is_unambiguous(cluster, state, target, record)):
+            reason = (
+                "PAWL-P008 This journal has no unfinished upgrade that explains the cluster's "
+                "versions, so --yes needs --to or a run ID. To preview the likely target:\n    "
+            )
+            raise Refused([reason + explicit.command])
+    origin = Origin(run=run, plan=record.plan if record else "", snapshot=request.snapshot)
+    if history.unfinished:
+        origin = replace(origin, plan=history.unfinished.plan)
+    alternatives = await _alternatives(cluster, state, explicit, target, reverted)
+    selection = RollbackSelection(run=run, request=explicit, state=state, alternatives=alternatives)
+    try:
+        if request.snapshot:
+            found = await prepare_restore(cluster, state, origin)
+            if isinstance(found, Restore):
+                return replace(selection, restore=found)
+            return replace(selection, plan=found)
+        if not request.kubernetes and (failure := rehearsal_blocker(cluster, state, target, run)):
+            remedy = f"To attempt it regardless:\n    pawl rollback --to {target.kubernetes}"
+            raise Refused([f"PAWL-P008 {failure} {remedy}"])
+        target = _without_reached_parts(target, history, run)
+        plan = await plan_for_target(cluster, state, target, origin, report)
+    except Refused as refused:
+        raise Refused([*refused.reasons, *map(str, alternatives)], refused.blockers) from None
+    if plan and history.stored.damaged:
+        message, remedy = "is not a valid record, so pawl ignores it.", "Check the target versions."
+        ignored = (
+            finding("B009", key, message, remedy, warn=True) for key in history.stored.damaged
+        )
+        plan = replace(plan, findings=(*plan.findings, *ignored)).with_digest()
+    return replace(selection, plan=plan)
+
+
+def _validate(cluster: Cluster, history: History, request: RollbackRequest) -> None:
+    """Raise an error for a run, a pool or a node that the rollback would otherwise ignore."""
+    state, run = history.state, request.run
+    if run and all(record.run != run for record in history.upgrades):
+        if journal_run(cluster, run):
+            raise Refused([f"PAWL-P008 Run {run} is a rollback. To undo it, run `pawl upgrade`."])
+        raise PawlError(f"no run {run!r}; `pawl runs` lists them")
+    selected = Target(pool=request.pool, nodes=request.nodes)
+    draft = Draft(state=state, target=selected, config=cluster.config, releases={})
+    validate_selected_nodes(draft)
+    pools = sorted({*map(state.pool_of, state.nodes), *(group.name for group in state.groups)})
+    if request.pool and request.pool not in pools:
+        draft.refuse(f"Pool {request.pool} does not exist. Pass one of these: {', '.join(pools)}.")
+    if draft.problems:
+        raise Refused([problem.sentence() for problem in draft.problems])
+
+
+def _is_unambiguous(
+    cluster: Cluster, state: ClusterState, target: Target, record: UpgradeRecord | None
+) -> bool:
+    """Return whether the target reverts only an upgrade that this journal left incomplete."""
+    if record is None or not (found := journal_run(cluster, record.run)):
+        return False
+    plan, view = found
+    if view.outcome == "done":
+        return False
+    # Someone else may have completed the upgrade, or gone further.
+    known = {*plan.source.versions.get("kube-apiserver", ())}
+    if record.kubernetes:
+        known |= {record.kubernetes.previous, record.kubernetes.installed}
+    if not {*api_server_versions(state)} <= {*map(Version.parse, known)}:
+        return False
+    if not reverts_finalization(state, target):
+        return True
+    approvals = (s for s in plan.steps if isinstance(s.action, PointOfNoReturn))
+    hop = f"control-plane/{record.minor}."
+    has_finalized = all(view.step(s.id).done for s in approvals if s.id.startswith(hop))
+    return has_finalized and view.outcome not in ENDED
+
+
+def rehearsal_blocker(
+    cluster: Cluster, state: ClusterState, target: Target, run: str
+) -> str | None:
+    """Return a message if the target reverts API servers whose rollback failed in a rehearsal."""
+    if not (target.kubernetes and target.includes("control-plane")):
+        return None
+    found = journal_run(cluster, run)
+    failed = found[1].failed_rollbacks(found[1].plan) if found else ()
+    for version in api_server_versions(state):
+        if str(version) in failed and version > Version.parse(target.kubernetes):
+            return describe_failed_rehearsal(str(version))
+    return None
+
+
+def _without_reached_parts(target: Target, history: History, run: str) -> Target:
+    """Omit the templates and the etcd release that are known to need no rollback."""
+    state, templates = history.state, {}
+    assert target.previous
+    for group in state.groups:
+        change = target.previous.templates.get(group.name)
+        if change is None or (run, group.name, group.revision) in history.stored.restored:
+            continue
+        if (
+            not group.revision
+            or group.revision != change.revision
+            or group.identity != change.identity
+        ):
+            templates[group.name] = change
+    has_etcd = any(g.role == "etcd" and g.name in templates for g in state.groups) or any(
+        m.version != target.etcd or m.downgrade_target for m in state.members
+    )
+    previous = replace(target.previous, templates=templates)
+    return replace(target, etcd=target.etcd if has_etcd else "", previous=previous)
+
+
+async def _alternatives(
+    cluster: Cluster,
+    state: ClusterState,
+    request: RollbackRequest,
+    target: Target,
+    reverted: list[UpgradeRecord],
+) -> tuple[Alternative, ...]:
+    """Return the rollbacks that revert less or more than the request, the safest one first."""
+    found = []
+    is_whole = target.kubernetes and not (target.only or request.snapshot)
+    kubelets = {Version.parse(node.kubelet) for node in state.nodes if node.kubelet}
+    if is_whole and any(map(target.reverts_node, kubelets)):
+        nodes = replace(request, only=("nodes",), etcd="")
+        found.append(Alternative("To roll back only the nodes", nodes))
+    older = previous_etcd(reverted, state, may_downgrade=True)
+    minors = [Version.parse(m.version).minor_line for m in state.members if m.version]
+    keeps_etcd = is_whole and older and minors and not (target.etcd or request.etcd)
+    if keeps_etcd and not etcd.downgrade_blocker(max(minors), Version.parse(older)):
+        found.append(Alternative("To downgrade etcd too", replace(request, etcd=older)))
+    for run in dict.fromkeys(record.run for record in reverted):
+        snapshots = await restorable_snapshots(cluster, run)
+        for step in snapshots:
+            if step != request.snapshot:
+                purpose = "To restore an etcd snapshot as a last resort, and lose all later writes"
+                if f"{step.rpartition('/')[0]}/{canary.BACKUP}" in snapshots.keys() - {step}:
+                    purpose += " (it has the canary's writes, which the old binary may reject)"
+                found.append(Alternative(purpose, RollbackRequest(run=run, snapshot=step)))
+    return tuple(found)

@@ -1,0 +1,113 @@
+"""Recommends a rollback to the operator of a run that has stopped."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pawl.core.model.actions import InstallAddOn, PublishTemplate, ReplaceMachine, UpgradeAddOns
+from pawl.core.model.actions.action import ComponentAction
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Plan, Step
+from pawl.core.model.run_state import RunState
+from pawl.core.planning.rollback.paths import (
+    NONE,
+    PREVIOUS_IMAGE,
+    SNAPSHOT,
+    path_after,
+    without_failed_rollbacks,
+)
+from pawl.core.planning.rollback.target import RollbackRequest
+
+
+def suspected_step(plan: Plan, view: RunState) -> Step | None:
+    """Return the last change that started before the regression that has paused the run, if any."""
+    if view.regression_began is None:
+        return None
+    changes = {
+        at: step
+        for step in plan.steps
+        if step.action.can_cause_regression
+        and (at := view.step(step.id).first_started_at) is not None
+        and at <= view.regression_began
+    }
+    return changes[max(changes)] if changes else None
+
+
+def latest_change(plan: Plan, view: RunState, state: ClusterState) -> Step | None:
+    """Return the last step that has changed the cluster, even partly."""
+    for step in reversed(plan.steps):
+        action, progress = step.action, view.step(step.id)
+        if not (action.can_cause_regression and (progress.done or progress.attempts)):
+            continue
+        # A step that fails restores its own component.
+        is_restored = isinstance(action, ComponentAction) and action.runs(state) == action.source
+        if progress.done or not is_restored:
+            return step
+    return None
+
+
+def smallest_rollback(step: Step, plan: Plan, run: str) -> RollbackRequest:
+    """Return the request that reverts the part of the cluster that a step has changed."""
+    action = step.action
+    if isinstance(action, InstallAddOn) and action.when == "before":
+        return RollbackRequest(run=run)  # Any later change to the API servers is reverted first.
+    if isinstance(action, InstallAddOn | UpgradeAddOns):
+        return RollbackRequest(run=run, only=("add-ons",))
+    if step.phase not in ("nodes", "add-ons") or plan.target.selection:
+        return RollbackRequest(run=run)
+    _, pool, _ = plan.source.placement.get(action.node, ("", "", ""))
+    return RollbackRequest(run=run, only=("nodes",), pool=pool)
+
+
+def rollback_advice(plan: Plan, view: RunState, state: ClusterState) -> str:
+    """Describe the recommended rollback of a stopped run, and the command that previews it."""
+    if plan.is_rollback:
+        return "The rollback is unfinished, and `pawl run` resumes it."
+    plan = without_failed_rollbacks(plan, view.failed_rollbacks(view.plan))
+    suspect = suspected_step(plan, view)
+    step = suspect or latest_change(plan, view, state)
+    if step is None or step.rollback.name == NONE:
+        offer = "No rollback is needed, or none is available. Run `pawl rollback` for details."
+    elif step.rollback.name == SNAPSHOT:
+        offer = (
+            f"A rollback requires restoring an etcd snapshot. {step.rollback.description} "
+            "`pawl rollback` prints the commands."
+        )
+    else:
+        command = smallest_rollback(step, plan, "").command
+        offer = (
+            f"A rollback is available: {step.rollback.description} Review it with `{command}`; "
+            "add --yes to run it."
+        )
+    return (
+        f"The last change before the regression began was {suspect.id}. {offer}"
+        if suspect
+        else offer
+    )
+
+
+def published_template_notes(plan: Plan, view: RunState, state: ClusterState) -> Iterator[str]:
+    """Yield a warning for each group whose rollout has stopped after its template was published."""
+    pending = (s.action for s in plan.steps if not view.step(s.id).done)
+    unfinished = {(a.group, a.target) for a in pending if isinstance(a, ReplaceMachine)}
+    for step in plan.steps:
+        action, progress = step.action, view.step(step.id)
+        if (
+            not isinstance(action, PublishTemplate)
+            or (action.group, action.target) not in unfinished
+        ):
+            continue
+        if not (progress.done or (progress.attempts and action.command)):
+            continue
+        rollback = path_after(action, state)
+        if not action.changes_version:
+            remedy = PREVIOUS_IMAGE.description
+        elif rollback and rollback.name == NONE:
+            remedy = f"Do not revert it, because the cluster can no longer run {action.source}."
+        else:
+            first = "" if action.command else "revert the template and "
+            remedy = f"To return to {action.source}, {first}run `pawl rollback {view.run}`."
+        yield (
+            f"The template for {action.target} {'is still' if progress.done else 'may be'} "
+            f"published, so group {action.group} uses it for every new machine. {remedy}"
+        )
