@@ -123,6 +123,12 @@ SHARDS = {
     **_kubeadm_upgrade("1.36", "1.37", artifacts="lab"),
     **_kubeadm_rollback("1.30", "1.31"),
     **_kubeadm_rollback("1.33", "1.34"),
+    "mixed-states": Tier(
+        "pawl finishes two partial manual upgrades to 1.34, and rolls back an upgrade by kubeadm",
+        exclusive_labs=_labs("mixed_states"),
+        artifacts="cluster",
+        newest=False,
+    ),
     "immutable": Tier(
         "A killed upgrade from 1.30 to 1.31 that replaces every machine, without SSH",
         exclusive_labs=_labs("immutable"),

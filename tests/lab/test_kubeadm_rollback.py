@@ -16,7 +16,7 @@ from support.lab.census import Key, lost_objects, take_census
 from support.lab.discovery import run_init, with_lab_settings
 from support.lab.fault_injection import Cluster
 from support.lab.health import wait_until_healthy
-from support.lab.kubeadm import KUBECTL, PROBES, images, kubeadm_config
+from support.lab.kubeadm import KUBECTL, PROBES, assert_runs
 from support.lab.machines import LabMaker
 from support.lab.pawl_process import Event, Pawl, PawlRun
 from support.lab.version_results import assert_no_user_impact, record
@@ -67,23 +67,6 @@ def is_api_server_stop(event: Event) -> bool:
         and event["step"].startswith("rollback/control-plane/")
         and event["target"] == "cp-2/kube-apiserver"
     )
-
-
-def assert_runs(cluster: Cluster, version: str) -> None:
-    """Check the version of every component, of kubeadm and of its configuration, without pawl."""
-    wait_until_healthy(cluster.lab)  # includes the mirror pods
-    for name in ("kube-apiserver", "kube-controller-manager", "kube-scheduler"):
-        assert images(cluster, "kube-system", f"component={name}") == {f"{name}:v{version}"}
-    assert images(cluster, "kube-system", "k8s-app=kube-proxy") == {f"kube-proxy:v{version}"}
-    assert kubeadm_config(cluster)["kubernetesVersion"] == f"v{version}"
-    for node in json.loads(cluster.ssh("cp-1", *KUBECTL, "get", "nodes", "-o", "json"))["items"]:
-        name = node["metadata"]["name"]
-        assert node["status"]["nodeInfo"]["kubeletVersion"] == f"v{version}"
-        assert not node["spec"].get("unschedulable")
-        assert cluster.ssh(name, "kubeadm version -o short").strip() == f"v{version}"
-        if name.startswith("cp-"):
-            assert "--emulated" not in cluster.ssh(name, "cat /etc/kubernetes/manifests/*")
-            cluster.ssh(name, f"kubeadm upgrade diff v{version}")  # reads its stored settings
 
 
 @pytest.mark.parametrize("minors", [("1.33", "1.34"), ("1.30", "1.31")], ids="-".join)

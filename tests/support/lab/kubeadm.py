@@ -10,6 +10,7 @@ from typing import Any
 import yaml
 
 from support.lab.fault_injection import Cluster
+from support.lab.health import wait_until_healthy
 from support.lab.pawl_process import Event, Pawl, PawlRun
 from support.lab.version_results import assert_no_user_impact
 
@@ -35,6 +36,23 @@ def images(cluster: Cluster, namespace: str, selector: str) -> set[str]:
     pods = json.loads(cluster.ssh("cp-1", *KUBECTL, *words))["items"]
     active = [pod for pod in pods if "deletionTimestamp" not in pod["metadata"]]
     return {pod["spec"]["containers"][0]["image"].rpartition("/")[2] for pod in active}
+
+
+def assert_runs(cluster: Cluster, version: str) -> None:
+    """Check the version of every component, of kubeadm and of its configuration, without pawl."""
+    wait_until_healthy(cluster.lab)  # includes the mirror pods
+    for name in ("kube-apiserver", "kube-controller-manager", "kube-scheduler"):
+        assert images(cluster, "kube-system", f"component={name}") == {f"{name}:v{version}"}
+    assert images(cluster, "kube-system", "k8s-app=kube-proxy") == {f"kube-proxy:v{version}"}
+    assert kubeadm_config(cluster)["kubernetesVersion"] == f"v{version}"
+    for node in json.loads(cluster.ssh("cp-1", *KUBECTL, "get", "nodes", "-o", "json"))["items"]:
+        name = node["metadata"]["name"]
+        assert node["status"]["nodeInfo"]["kubeletVersion"] == f"v{version}"
+        assert not node["spec"].get("unschedulable")
+        assert cluster.ssh(name, "kubeadm version -o short").strip() == f"v{version}"
+        if name.startswith("cp-"):
+            assert "--emulated" not in cluster.ssh(name, "cat /etc/kubernetes/manifests/*")
+            cluster.ssh(name, f"kubeadm upgrade diff v{version}")  # reads its stored settings
 
 
 def manifest_drift(cluster: Cluster, host: str, version: str) -> list[str]:
