@@ -273,7 +273,7 @@ async def _stop_prober_unless_needed(cluster: Cluster, run: str, progress: Progr
     if cluster.prober is None or not cluster.prober.runs():
         return
     view = read_run_state(cluster.journal, run)
-    steps = cluster.journal.plan(view.plan).steps if view.plan else ()
+    steps = cluster.journal.plan(view.plan, past=True).steps if view.plan else ()
     changed = any(view.step(s.id).attempts and not s.action.NON_DISRUPTIVE for s in steps)
     if view.outcome in (*ENDED, WAITING) or not changed:
         await stop_prober(cluster)

@@ -13,7 +13,7 @@ from pawl.core.engine.run_journal import APPROVALS
 from pawl.core.model import replay
 from pawl.core.model.errors import JournalLost, PawlError
 from pawl.core.model.events import Notified, PlanAuthor
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import ForeignPlan, Plan
 from pawl.core.model.run_state import ENDED, RunState
 from pawl.core.ports.journal import Journal
 
@@ -87,9 +87,13 @@ class JournalSummary:
                 plan = self.plan(digest)
             except JournalLost:
                 raise
-            except PawlError:  # A plan from another pawl version cannot run; try a newer one.
+            except PawlError:  # A damaged plan cannot run; try a newer one.
                 if digest == newer[0]:
                     raise
+                continue
+            if isinstance(plan, ForeignPlan):
+                if digest == approved == newer[0]:  # The operator expects this plan to run.
+                    raise PawlError(plan.refusal())
                 continue
             created_at = plan.source.taken_at
             is_eligible = digest == approved or (created_at > since and len(plan.steps) > 1)
@@ -113,9 +117,8 @@ class JournalSummary:
             PawlError: The plan does not exist or cannot be used.
         """
         if digest not in self._plans:
-            is_finished = digest == self.view.plan and self.view.outcome in ENDED
             try:
-                loaded = self._journal.plan(digest, past=is_finished)
+                loaded = self._journal.plan(digest, past=True)
             except KeyError:
                 raise PawlError(f"plan {digest[:12]} is not in the cluster's journal.") from None
             self._plans = {digest: loaded, **dict(list(self._plans.items())[:1])}

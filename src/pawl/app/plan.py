@@ -430,6 +430,6 @@ def past_step_durations(journal: Journal) -> DurationHistory:
     found = []
     for run in journal.runs()[:RUNS_TO_LEARN_FROM]:
         events = journal.events(run)
-        with suppress(KeyError, PawlError):  # the plan is missing or from another pawl version
-            found.append((journal.plan(fold(events).plan), events))
+        with suppress(KeyError, PawlError):  # the plan is missing or damaged
+            found.append((journal.plan(fold(events).plan, past=True), events))
     return history_of_runs(found)

@@ -24,7 +24,7 @@ from pawl.app.rollback_restore import prepare_restore
 from pawl.core.engine import plan_records
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import ForeignPlan, Plan
 from pawl.core.model.text import single_line
 from pawl.core.model.version import Version
 from pawl.core.planning.as_planned import as_planned
@@ -53,6 +53,8 @@ async def verified_plan(
     Raises:
         Refused: This machine would not produce the plan.
     """
+    if isinstance(plan, ForeignPlan) and not aborting:
+        raise Refused([plan.refusal()])
     if own_plans.is_own(cluster, plan):
         return plan
     recorded = await plan_records.read(cluster, plan)

@@ -88,7 +88,7 @@ def recent_runs(journal: Journal) -> Iterator[tuple[str, Plan]]:
             yield run, journal.plan(fold(journal.first_and_last(run, 1)).plan, past=True)
         except JournalLost:
             raise
-        except (KeyError, PawlError):  # the plan is missing or has an incompatible format
+        except (KeyError, PawlError):  # the plan is missing or damaged
             continue
 
 

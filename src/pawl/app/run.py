@@ -20,7 +20,7 @@ from pawl.app.launch import has_live_runner
 from pawl.app.monitoring import monitored, with_heartbeat
 from pawl.app.progress import SILENT, Progress, RunResult
 from pawl.app.rollback import roll_back_if_checks_failed
-from pawl.app.selection import require_same_cluster, require_unfinished, select_run
+from pawl.app.selection import plan_to_resume, require_same_cluster, require_unfinished, select_run
 from pawl.core.decision import approvals
 from pawl.core.engine.concurrent import with_background_task
 from pawl.core.engine.effects import EffectHook
@@ -89,7 +89,7 @@ async def resume(
         Locked: Another pawl process is executing the run. That process resumes it instead.
     """
     run = require_unfinished(cluster.journal, run)
-    plan = cluster.journal.plan(read_run_state(cluster.journal, run).plan)
+    plan = plan_to_resume(cluster.journal, read_run_state(cluster.journal, run))
     require_same_cluster(plan, cluster.config.cluster)
     operator_commands.resume(cluster, run, by=by)
     return await _run(cluster, plan, run, progress, stop_listener, True, probe, None)
@@ -259,7 +259,7 @@ async def abort(
         Locked: Another pawl process is executing the run. That process aborts it instead.
     """
     run = require_unfinished(cluster.journal, run)
-    plan = cluster.journal.plan(read_run_state(cluster.journal, run).plan)
+    plan = cluster.journal.plan(read_run_state(cluster.journal, run).plan, past=True)
     require_same_cluster(plan, cluster.config.cluster)
     operator_commands.abort(cluster, run, why=why, by=by)
     check_free(cluster.lock)  # if locked, the lock holder stops the run and its prober

@@ -8,18 +8,19 @@ from pathlib import Path
 from pawl.core.decision import approvals
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.errors import PawlError, Refused
-from pawl.core.model.plan import Plan, decode
-from pawl.core.model.run_state import ENDED
+from pawl.core.model.plan import ForeignPlan, Plan, decode
+from pawl.core.model.run_state import ENDED, RunState
 from pawl.core.ports.journal import Journal
 
 
-def load_plan(journal: Journal, reference: str) -> Plan:
+def load_plan(journal: Journal, reference: str, *, past: bool = False) -> Plan:
     """Return the plan with the given digest (at least six digits) or from the given file.
 
-    A digest in the journal takes precedence over a file with the same name.
+    A digest in the journal takes precedence over a file with the same name. With `past`, the
+    journal may return a `ForeignPlan`.
     """
     try:
-        return journal.plan(reference)
+        return journal.plan(reference, past=past)
     except KeyError:
         if not Path(reference).is_file():
             known = ", ".join(d[:12] for d in journal.plans()[:5]) or "none"
@@ -48,13 +49,25 @@ def select_run(journal: Journal, reference: str, now: float) -> tuple[Plan, str]
     """
     runs = journal.runs()
     if reference in runs:
-        return journal.plan(read_run_state(journal, reference).plan), reference
-    plan = load_plan(journal, reference) if reference else _default_plan(journal, runs)
+        return plan_to_resume(journal, read_run_state(journal, reference)), reference
+    plan = load_plan(journal, reference, past=True) if reference else _default_plan(journal, runs)
     for run_id in runs:
         view = read_run_state(journal, run_id)
         if view.plan == plan.digest and view.outcome not in ENDED:
-            return plan, run_id
-    return plan, new_run_id(plan, now)
+            return _require_runnable(plan, view), run_id
+    return _require_runnable(plan, RunState()), new_run_id(plan, now)
+
+
+def plan_to_resume(journal: Journal, view: RunState) -> Plan:
+    """Return a run's plan. Raises `Refused` if this version of pawl cannot continue the run."""
+    return _require_runnable(journal.plan(view.plan, past=True), view)
+
+
+def _require_runnable(plan: Plan, view: RunState) -> Plan:
+    unfinished = "" if view.outcome in ENDED else view.run
+    if isinstance(plan, ForeignPlan) and not (unfinished and view.aborted):
+        raise Refused([plan.refusal(unfinished)])
+    return plan
 
 
 def _default_plan(journal: Journal, runs: tuple[str, ...]) -> Plan:
@@ -77,10 +90,12 @@ def _default_plan(journal: Journal, runs: tuple[str, ...]) -> Plan:
                     "`pawl runs abort`."
                 ]
             )
-        return journal.plan(view.plan)
+        return plan_to_resume(journal, view)
     if approved:
         return journal.plan(approved)
-    upgrade = next((d for d in newer if not journal.plan(d).is_rollback), "")
+    plans = (journal.plan(digest, past=True) for digest in newer)
+    runnable = (plan for plan in plans if not isinstance(plan, ForeignPlan))
+    upgrade = next((plan.digest for plan in runnable if not plan.is_rollback), "")
     advice = "create one with `pawl plan --to VERSION`"
     if upgrade:
         advice = f"approve the latest plan with `pawl approve {upgrade[:12]}`"

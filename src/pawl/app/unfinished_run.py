@@ -11,6 +11,7 @@ from pawl.core.decision.leftovers import describe_leftovers
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import ForeignPlan
 from pawl.core.model.run_state import ENDED, resume_command
 
 
@@ -23,7 +24,8 @@ def describe_unfinished_run(cluster: Cluster, state: ClusterState) -> list[str]:
         runs = cluster.journal.runs()
         if not runs or (view := read_run_state(cluster.journal, runs[0])).outcome in ENDED:
             return []
-        plan, alive = cluster.journal.plan(view.plan), has_live_runner(cluster.lock, view.run)
+        plan = cluster.journal.plan(view.plan, past=True)
+        alive = has_live_runner(cluster.lock, view.run)
     except (KeyError, PawlError) as error:  # The cluster's status is useful without the journal.
         return [f"The latest run could not be read from the journal: {error}"]
     status = status_of_plan(plan, view, cluster.clock.now(), cluster.config.policy, alive=alive)
@@ -31,6 +33,6 @@ def describe_unfinished_run(cluster: Cluster, state: ClusterState) -> list[str]:
     lines += [f"  Out of service: {phrase}" for phrase in describe_leftovers(plan, view, state)]
     lines += ["  " + status.why.partition("\n")[0]]
     command = resume_command(view.run, aborted=bool(view.aborted))
-    if not alive and command not in status.why:
+    if not alive and command not in status.why and not isinstance(plan, ForeignPlan):
         lines += [f"  To continue, run: {command}"]
     return lines

@@ -103,7 +103,7 @@ async def split_nodes(observer: Observer, journal: Journal) -> NodeGroups:
     for run in journal.runs()[:1]:
         view = read_run_state(journal, run)
         if view.plan and view.outcome not in ENDED:
-            plan = journal.plan(view.plan)
+            plan = journal.plan(view.plan, past=True)
             groups = split_by_plan(plan, state)
             return NodeGroups(
                 *groups, first_upgrade_time(plan, view), in_place_upgrade_times(plan, view)

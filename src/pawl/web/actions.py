@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from pawl.app import operator_commands
 from pawl.app.launch import Launcher
 from pawl.core.model.errors import PawlError
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import ForeignPlan, Plan
 from pawl.web.access import Forbidden, Permissions
 from pawl.web.dashboard_cluster import DashboardCluster
 
@@ -55,7 +55,9 @@ def perform_action(
             raise PawlError(
                 f"The cluster's {field} has changed since this page was loaded. Reload the page."
             )
-    run, plan = current.run, session.journal.plan(digest)
+    run, plan = current.run, session.journal.plan(digest, past=True)
+    if isinstance(plan, ForeignPlan) and action not in ("pause", "abort"):
+        raise PawlError(plan.refusal(run))
     if action in ("accept", "pause", "resume", "abort") and not run:
         raise PawlError("This plan has not been started.")
     match action:

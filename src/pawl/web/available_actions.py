@@ -9,7 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from pawl.core.decision.cluster_status import COMPLETED, ClusterStatus
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import ForeignPlan, Plan
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.run_state import RunState
 from pawl.core.scheduling.forecast import Forecast
@@ -92,6 +92,8 @@ def action_buttons(context: ActionContext) -> tuple[ActionButton, ...]:
     """Return the operator actions that are currently available, most likely action first."""
     if context.status.kind in (*COMPLETED, "idle"):
         return ()
+    if isinstance(context.plan, ForeignPlan) and not context.alive:
+        return (_abort_button(context),) if context.view.run else ()
     buttons = (
         [_pause_button(context)]
         if context.alive and not context.view.paused

@@ -135,7 +135,7 @@ class PageCache:
             if not digest:
                 return pages.cluster_page(tracked, allowed, launched=launched)
             try:
-                plan = tracked.session.journal.plan(digest)
+                plan = tracked.session.journal.plan(digest, past=True)
             except KeyError:
                 raise HTTPException(404, f"Plan {digest} was not found.") from None
             return pages.plan_page(dashboard, tracked, plan, allowed, launched=launched)

@@ -28,15 +28,14 @@ from pawl.cli.application import app
 from pawl.cli.main import exit_code
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.groups import GroupRole
-from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor
 from pawl.output import terminal
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.virtual import VirtualClock
 from pawl.simulator.world import World
+from support.sim.settings import NEW, OLD, settings_for
 
-OLD, NEW = "1.33.4", "1.34.2"
 API = "kube-apiserver"
 CONTROL_PLANE = ("cp-1", "cp-2", "cp-3")
 
@@ -66,7 +65,7 @@ class Drill:
         for role in groups:
             self.cluster.add_group(role)
         self.world = self.cluster.world
-        self.settings = _settings(self.cluster.config)
+        self.settings = settings_for(self.cluster.config)
         self.out = ""
         self.log: list[str] = []
         self.rejects_pods: Callable[[], bool] = lambda: False
@@ -213,30 +212,3 @@ async def _call_in_thread(call: Callable[[], object], world: World) -> object:
         world.clock = clock
         # That loop may run in real time. The minimum keeps the virtual time deterministic.
         await asyncio.sleep(max(5.0, continued.latest - clock.now()))
-
-
-def _settings(config: Config) -> dict[str, Any]:
-    settings: dict[str, Any] = {
-        "cluster": config.cluster,
-        "simulator": {"speed": 1000},
-        "hosts": [{"name": h.name, "address": h.address, "roles": h.roles} for h in config.hosts],
-        "groups": [
-            {"name": g.name, "role": g.role, "asg": g.asg, "publish": ["publish", "{version}"]}
-            for g in config.groups
-        ],
-        "layout": {"kind": config.layout.kind},
-        "backup": {"directory": "backups"},
-        "findings": {"skip": ["changelog"]},
-        "policy": {
-            "soak": {"etcd": 90, "control_plane": 60, "node": 10},
-            "recovery_timeout": 60,
-            "timeouts": {"eviction": 120, "daemonsets_ready": 60},
-        },
-        "ssh": {"key": "key", "known_hosts": "known_hosts"},
-        "etcd": {"ca": "ca", "cert": "cert", "key": "key"},
-    }
-    if config.api:
-        settings["api"] = {"endpoint": config.api.endpoint, "kubeconfig": "admin.conf"}
-    if config.load_balancer:
-        settings["load_balancer"] = {"host": config.load_balancer.host}
-    return settings

@@ -337,13 +337,13 @@ def test_run_without_a_process_suggests_the_right_command(
     assert f"pawl {verb} run-1\n" in workspace.pawl("runs")[1]
 
 
-def test_plan_from_another_pawl_version_gives_a_clear_error(workspace: Workspace) -> None:
+def test_damaged_plan_gives_a_clear_error(workspace: Workspace) -> None:
     workspace.add_run("run-1", "failed", replace(workspace.plan, digest="ab" * 32))
     workspace.journal._db.execute(
         "INSERT INTO plans (digest, body) VALUES (?, ?)", ("ab" * 32, '{"schema": 1}')
     )
     code, _, err = workspace.pawl("report")
-    assert (code, "the version of pawl that created it" in err) == (4, True)
+    assert (code, "missing required field `cluster`" in err) == (4, True)
 
 
 def test_terminal_that_cannot_redraw_gets_lines(

@@ -36,7 +36,7 @@ def conflicting_run_errors(journal: Journal, desired: DesiredVersions) -> tuple[
     run = unfinished_run(journal)
     if not run or is_rollback(journal, run):
         return ()
-    plan = journal.plan(read_run_state(journal, run).plan)
+    plan = journal.plan(read_run_state(journal, run).plan, past=True)
     run_target = plan.releases
     if run_target == versions_file.pinned_releases(desired) or plan.target.requested == desired:
         return ()
@@ -57,7 +57,7 @@ def reverted_products(journal: Journal, run: str, desired: DesiredVersions) -> s
     The result is empty if a product has any third version. It is also empty if no merge started the
     run, because a scheduled job must not undo a manual upgrade.
     """
-    plan = journal.plan(read_run_state(journal, run).plan)
+    plan = journal.plan(read_run_state(journal, run).plan, past=True)
     approvals = (e for e in journal.events(APPROVALS) if isinstance(e, Approved))
     if not any(e.commit and e.digest == plan.digest for e in approvals):
         return set()

@@ -14,6 +14,7 @@ from pawl.app import operator_commands, wiring
 from pawl.app.earlier_runs import require_not_canceled, unaccepted_problems
 from pawl.app.plan import Goal
 from pawl.app.report import report_on
+from pawl.app.selection import plan_to_resume
 from pawl.app.session.complete import Session
 from pawl.cli import exit_codes
 from pawl.cli.commands import plan as plan_command
@@ -205,7 +206,8 @@ def _unfinished_plan(session: Session, goal: Goal, *, may_continue: bool) -> Pla
         return None
     if not latest.run:  # A verification pack refused the run before it started.
         return None
-    if may_continue and goal.matches(plan := session.journal.plan(latest.plan)):
+    plan = plan_to_resume(session.journal, latest)
+    if may_continue and goal.matches(plan):
         print(f"continuing run {latest.run}", file=sys.stderr)
         return plan
     command = resume_command(latest.run, aborted=bool(latest.aborted))

@@ -13,7 +13,7 @@ import msgspec
 from pawl.core.decision import approvals
 from pawl.core.decision.activity import MAX_STEPS
 from pawl.core.model.holder import describe_holder
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import ForeignPlan, Plan
 from pawl.core.model.plural import counted
 from pawl.core.model.run_state import STARTING, WAITING, RunState, resume_command
 from pawl.core.model.settings.policy import PolicyConfig
@@ -116,6 +116,8 @@ def _classify(
     pending: dict[str, str],
     alive: bool,
 ) -> tuple[Kind, str]:
+    if isinstance(plan, ForeignPlan) and not alive:
+        return "stopped", plan.refusal(view.run)
     if why := orphaned_run_message(view, alive=alive):
         return "stopped", why
     if view.paused:

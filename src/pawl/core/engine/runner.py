@@ -22,6 +22,7 @@ from typing import TypeVar
 
 import anyio
 
+from pawl import __version__
 from pawl.core.decision.completion import Completion
 from pawl.core.decision.decide import Done, Halt, Start, Wait, decide
 from pawl.core.engine import plan_records, preparation, upgrade_records
@@ -185,6 +186,7 @@ class Runner:
             RunStarted(
                 plan=self._plan.digest,
                 operator=self._fence.holder,
+                pawl_version=__version__,
                 resumed=bool(initial_view.run),
                 is_rollback=self._plan.is_rollback,
                 waits=self._wait_for_approval,

@@ -34,6 +34,7 @@ class RunStarted(Event, frozen=True, kw_only=True, tag="run-started"):
     plan: str
     """The digest of the plan."""
     operator: str
+    pawl_version: str = ""
     resumed: bool = False
     is_rollback: bool = False
     waits: bool = True
@@ -207,7 +208,8 @@ class UnannouncedDowntime(Event, frozen=True, kw_only=True, tag="unannounced-dow
 class Detail(Event, frozen=True, kw_only=True, tag="detail"):
     """The base class of events that do not affect the state of a run (`RunState`).
 
-    If such an event has invalid fields, the journal returns an empty `Detail` in its place.
+    The journal returns an empty `Detail` in place of such an event with invalid fields, and in
+    place of an event type that only another version of pawl has.
     """
 
 

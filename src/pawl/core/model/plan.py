@@ -10,10 +10,11 @@ from __future__ import annotations
 import hashlib
 import shlex
 from contextlib import suppress
-from typing import Literal
+from typing import Annotated, Literal
 
 import msgspec
 
+from pawl import __version__
 from pawl.core.model.actions import AnyAction
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.downtime import AnnouncedDowntime
@@ -24,6 +25,7 @@ from pawl.core.model.facts.indexed import indexed
 from pawl.core.model.findings import Finding
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.json_input import decode_json
+from pawl.core.model.lenient import convert_known
 from pawl.core.model.names import Name, OptionalName, OptionalVersion
 from pawl.core.model.planned_change import PlannedChange
 from pawl.core.model.redaction import redact_messages
@@ -45,7 +47,10 @@ API_CLIENTS: dict[ApiClients, str] = {
 }
 """The clients that an API server restart affects behind a proxy without a readiness check, keyed by
 the probe that represents them."""
-SCHEMA = 22
+SCHEMA = 23
+"""The version of the plan format. Raise it if another version of pawl could misinterpret a step, or
+an event that affects the state of a run."""
+PawlVersion = Annotated[str, msgspec.Meta(pattern=r"\A[0-9A-Za-z.+]{0,64}\Z")]
 KEEP = "keep"
 """The keyword that an operator passes instead of an etcd version to leave etcd unchanged."""
 
@@ -271,6 +276,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     schema: int = SCHEMA
+    pawl_version: PawlVersion = __version__
+    """The version of pawl that made the plan."""
     cluster: str
     target: Target
     source: Source
@@ -368,10 +375,39 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         return msgspec.structs.replace(plan, digest=digest_of(plan))
 
 
+class ForeignPlan(Plan, frozen=True, kw_only=True):
+    """A plan that another version of pawl stored in a different format.
+
+    It lacks the steps and fields that this version does not know, so it must not be run or stored
+    again. Its run can be displayed, aborted and rolled back. Only `decode` creates such a plan,
+    after it has verified the digest over the stored JSON.
+    """
+
+    pawl_version: PawlVersion = ""
+
+    def refusal(self, run: str = "") -> str:
+        """Return why the plan or its unfinished run cannot be executed, and the next commands."""
+        creator = f"pawl {self.pawl_version or '0.4.0 or earlier'}"
+        cause = f"was made by {creator}, whose plan format (schema {self.schema}) is different"
+        command = "pawl rollback" if self.is_rollback else self.target.command
+        if not run:
+            return f"Plan {self.digest[:12]} {cause}. Create a new plan with `{command}`."
+        return (
+            f"This version of pawl cannot resume run {run}: its plan {cause}. Revert the run's "
+            f"temporary changes with `pawl runs abort {run}`, then plan the remaining work with "
+            f"`{command}`."
+        )
+
+
 def digest_of(plan: Plan) -> str:
     """Return the SHA-256 (hex) of the plan's canonical JSON without its digest."""
-    bare = msgspec.structs.replace(plan, digest="")
-    return hashlib.sha256(msgspec.json.encode(bare, order="sorted")).hexdigest()
+    if isinstance(plan, ForeignPlan):  # Encoding it again would not reproduce the stored JSON.
+        return plan.digest
+    return _checksum(msgspec.structs.replace(plan, digest=""))
+
+
+def _checksum(content: object) -> str:
+    return hashlib.sha256(msgspec.json.encode(content, order="sorted")).hexdigest()
 
 
 def encode(plan: Plan) -> bytes:
@@ -383,25 +419,42 @@ def decode(data: bytes, *, allow_other_schema: bool = False) -> Plan:
 
     Args:
         data: The plan as JSON.
-        allow_other_schema: Accept a plan with another schema version, for display only. Its digest
-            is not verified, because it may cover fields that this version does not know.
+        allow_other_schema: Return a `ForeignPlan` if the plan has another schema version, or if
+            this version's types cannot represent it exactly.
 
     Raises:
-        ValueError: The plan is malformed, has another schema version, or was modified.
+        ValueError: The plan is malformed, was modified, or has a format that is not allowed.
     """
+    problem = None
     try:
         plan = decode_json(data, Plan)
+        if plan.schema == SCHEMA and plan.digest == digest_of(plan):
+            return plan
     except msgspec.DecodeError as error:  # ValidationError carries the path
-        raise ValueError(f"not a plan that this version of pawl can run: {error}") from error
-    if allow_other_schema and plan.schema != SCHEMA:
-        return plan
-    if plan.schema != SCHEMA:
+        problem = f"not a plan that this version of pawl can run: {error}"
+    try:
+        foreign = _decode_foreign(data)
+    except (ValueError, msgspec.DecodeError, RecursionError) as error:
+        raise ValueError(problem or str(error)) from error
+    if allow_other_schema:
+        return foreign
+    raise ValueError(problem if problem and foreign.schema == SCHEMA else foreign.refusal())
+
+
+def _decode_foreign(data: bytes) -> ForeignPlan:
+    """Verify a plan's digest over its stored JSON, and decode the parts that this version knows."""
+    stored = decode_json(data, dict[str, object])
+    recorded, actual = str(stored.get("digest")), _checksum(stored | {"digest": ""})
+    if recorded != actual:
         raise ValueError(
-            f"the plan has schema {plan.schema}, but this version of pawl reads schema {SCHEMA}"
+            f"the plan was changed after it was made: its recorded digest is {recorded[:12]}, "
+            f"but the digest of its content is {actual[:12]}"
         )
-    if plan.digest != digest_of(plan):
-        raise ValueError(
-            f"the plan was changed after it was made: its recorded digest is {plan.digest[:12]}, "
-            f"but the digest of its content is {digest_of(plan)[:12]}"
-        )
-    return plan
+    plan: ForeignPlan = convert_known(stored, ForeignPlan)
+    # A step that depended on an omitted step now depends on the step before it.
+    steps: dict[str, Step] = {}
+    for step in plan.steps:
+        previous = next(reversed(steps), "")
+        after = (name if name in steps else previous for name in step.after)
+        steps[step.id] = msgspec.structs.replace(step, after=tuple(filter(None, after)))
+    return msgspec.structs.replace(plan, steps=tuple(steps.values()))

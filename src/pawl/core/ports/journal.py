@@ -69,8 +69,7 @@ class Journal(Protocol):
         prefix of at least 6 digits.
 
         Args:
-            past: Also accept a plan from another pawl version that can be displayed but not
-                executed.
+            past: Also accept a `ForeignPlan`, which can be displayed but not run.
 
         Raises:
             KeyError: There is no such plan.

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 
 import pytest
 from msgspec.structs import replace
 
 from pawl.core.model.graceful_stop import GracefulStop
-from pawl.core.model.plan import Target, decode, encode
+from pawl.core.model.plan import Target, decode, digest_of, encode
 from pawl.core.planning.planner import plan
 from support.cluster_states import cluster, config
 
@@ -79,3 +80,46 @@ def test_plan_holds_no_paths_keys_or_addresses() -> None:
     text = encode(PLAN).decode()
     for secret in ("known_hosts", "etcd.key", "198.18.", "PRIVATE"):
         assert secret not in text
+
+
+def signed(raw: dict[str, object]) -> bytes:
+    """Return a plan's JSON with the digest that its author would compute."""
+    text = json.dumps(
+        raw | {"digest": ""}, sort_keys=True, separators=(",", ":"), ensure_ascii=False
+    )
+    return json.dumps(raw | {"digest": hashlib.sha256(text.encode()).hexdigest()}).encode()
+
+
+def test_plan_of_another_version_keeps_its_digest_and_its_known_parts() -> None:
+    raw = json.loads(encode(PLAN)) | {"schema": 99, "pawl_version": "9.0.0", "new": 1}
+    raw["steps"][3]["action"]["kind"] = "removed"
+    node = next(s["action"] for s in raw["steps"] if s["action"]["kind"] == "upgrade-node")
+    node |= {"kubeadm": "removed", "new": 1}
+
+    found = decode(signed(raw), allow_other_schema=True)
+
+    assert digest_of(found) == json.loads(signed(raw))["digest"]
+    assert (found.source, found.target, found.pawl_version) == (PLAN.source, PLAN.target, "9.0.0")
+    assert [s.action for s in found.steps] == [s.action for s in PLAN.steps[:3] + PLAN.steps[4:]]
+    assert {name for s in found.steps for name in s.after} <= {s.id for s in found.steps}
+    with pytest.raises(ValueError, match=r"made by pawl 9\.0\.0"):
+        decode(signed(raw))
+
+
+def test_field_that_was_added_without_a_new_schema_is_not_reported_as_tampering() -> None:
+    raw = json.loads(encode(PLAN))
+    del raw["probe_load"]
+    assert decode(signed(raw), allow_other_schema=True).steps == PLAN.steps
+    with pytest.raises(ValueError, match="Create a new plan"):
+        decode(signed(raw))
+
+
+def test_another_schema_does_not_bypass_the_digest() -> None:
+    with pytest.raises(ValueError, match="changed after it was made"):
+        decode(tampered(lambda raw: raw.update(schema=1)), allow_other_schema=True)
+
+
+def test_another_schema_does_not_bypass_the_validation_of_names() -> None:
+    raw = json.loads(encode(PLAN)) | {"schema": 1}
+    next(s["action"] for s in raw["steps"] if "host" in s["action"])["host"] = "$(id)"
+    assert b"$(id)" not in encode(decode(signed(raw), allow_other_schema=True))

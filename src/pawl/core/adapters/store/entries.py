@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import get_args
 
 import msgspec
 
-from pawl.core.model.errors import JournalLost, PawlError
+from pawl.core.model.errors import JournalLost, PawlError, Refused
 from pawl.core.model.events import AnyEvent, Detail, Event
 from pawl.core.model.json_input import decode_json
-from pawl.core.model.plan import Plan, decode
+from pawl.core.model.plan import ForeignPlan, Plan, decode
 
 JOURNAL_FAILURE_ADVICE = (
     "The cluster is not affected: a run reads its state from the cluster, and without a journal it "
@@ -18,7 +19,8 @@ JOURNAL_FAILURE_ADVICE = (
 )
 
 _EVENTS: msgspec.json.Decoder[AnyEvent] = msgspec.json.Decoder(AnyEvent)
-_DETAIL_TAGS = tuple(kind.__struct_config__.tag for kind in Detail.__subclasses__())
+_STATE_TAGS = {k.__struct_config__.tag for k in get_args(AnyEvent) if not issubclass(k, Detail)}
+"""The events that affect the state of a run, and therefore must not be skipped."""
 
 
 class _Header(msgspec.Struct):
@@ -39,7 +41,7 @@ def decode_event(journal: object, number: int, body: str) -> AnyEvent:
     except msgspec.DecodeError as error:
         with suppress(msgspec.DecodeError):
             header = decode_json(body, _Header)
-            if header.event in _DETAIL_TAGS:
+            if header.event not in _STATE_TAGS:
                 return Detail(at=header.at, run=header.run)
         raise JournalLost(
             f"entry {number} of the journal {journal} cannot be read ({error}): it is corrupt or "
@@ -63,22 +65,24 @@ def decode_plan(digest: str, rows: list[tuple[str, str]], journal: object, *, pa
         digest: The digest or digest prefix that was queried.
         rows: The matching rows, as (full digest, JSON body).
         journal: The location of the journal, for error messages.
-        past: Whether to accept a plan from another version of pawl, for display only.
+        past: Whether to accept a `ForeignPlan`, which cannot be run.
 
     Raises:
         KeyError: No plan or more than one plan matches.
-        PawlError: The plan does not match its digest, or another version of pawl created it.
+        PawlError: The plan does not match its digest, or has a format that is not accepted.
     """
     if len(rows) != 1:
         raise KeyError(digest)
     stored, body = rows[0]
     try:
-        decoded = decode(body.encode(), allow_other_schema=past)
+        decoded = decode(body.encode(), allow_other_schema=True)
         if decoded.digest != stored:
             raise ValueError(f"the stored plan has a different digest, {decoded.digest[:12]}")
     except ValueError as error:
         raise PawlError(
             f"plan {digest[:12]} in the journal {journal} cannot be used: {error}. Create a new "
-            "plan; a plan can only be run by the version of pawl that created it."
+            "plan."
         ) from error
+    if isinstance(decoded, ForeignPlan) and not past:
+        raise Refused([decoded.refusal()])
     return decoded
