@@ -125,3 +125,27 @@ async def test_web_ui_shows_and_aborts_an_unfinished_run() -> None:
         assert launcher.runs == []
         await client.post("/cluster/sim/abort", data=form)
     assert launcher.runs == [run]
+
+
+@each_release
+@pytest.mark.parametrize(
+    ("name", "workstation"),
+    [
+        ("kubeadm", "first"),
+        ("kubeadm", "without-journal"),
+        ("groups", "first"),
+        ("groups", "without-journal"),
+        ("unfinished", "first"),
+        pytest.param("unfinished", "without-journal", marks=pytest.mark.full),
+    ],
+)
+@virtual
+async def test_saved_run_is_rolled_back(release: str, name: str, workstation: str) -> None:
+    drill, run = load_run(release, name)
+    assert await drill.pawl(f"rollback {run} --yes", at=workstation) == 0
+    assert_in_service(drill, OLD)
+    assert drill.serves() == ["1.33"] * 3
+    original = Drill(kubeadm=name != "groups").world
+    assert drill.world.kubeadm_config == original.kubeadm_config
+    for workload, add_on in original.add_ons.items():
+        assert drill.world.add_ons[workload].images == add_on.images
