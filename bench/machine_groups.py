@@ -45,8 +45,7 @@ METHODS = ("pawl", "terminate", "drain")
 def upgrade_with_pawl(pawl: Pawl) -> float:
     """Run the approved plan, and return the seconds spent in soaks."""
     run = PawlRun(pawl)
-    if run.finish():
-        raise RuntimeError(run.diagnostics())
+    run.assert_completes()
     signs = {"step-started": -1, "step-done": 1}
     soaks = (e for e in run.seen if e["event"] in signs and e["step"].endswith("soak"))
     return float(sum(signs[e["event"]] * e["at"] for e in soaks))

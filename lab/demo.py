@@ -311,5 +311,10 @@ def _upgrade(
     sections = (Path(out) / "report.md").read_text().split("\n## ")
     shown = ("Affected applications", "Incidents", "Indicators", "Predicted and actual durations")
     print("".join(f"\n## {section}" for section in sections if section.startswith(shown)))
+    if code == 1:  # A busy machine can miss a latency target, which is not a failed demo.
+        report = json.loads((Path(out) / "report.json").read_text())
+        has_outage = any(incident["kind"] == "outage" for incident in report["incidents"])
+        if report["outcome"] == "done" and not (has_outage or report["skipped_nodes"]):
+            return
     if code:
         raise DemoStopped(code)

@@ -241,13 +241,13 @@ def test_slow_stateful_set_and_single_replica_keep_serving_while_all_workers_are
 
     with client(cluster, "store") as store, client(cluster, "single") as single:
         run = PawlRun(pawl)
-        assert run.finish() == 0, run.diagnostics()
+        run.assert_completes()
 
     assert (store, single) == ({"200"}, {"200"})
     kept = [pod["metadata"] for pod in pods(cluster) if pod["metadata"]["uid"] in before]
     assert {metadata["labels"]["app"] for metadata in kept} == {"cni"}
     assert set(WORKERS) <= set(run.done("test-network"))
-    assert "Not checked on" not in pawl("report")
+    assert "Not checked on" not in pawl("report", ok=(0, 1))
 
 
 def test_only_pod_is_not_evicted_until_its_destination_has_its_image(

@@ -140,7 +140,7 @@ def test_stock_cluster_is_upgraded_through_a_bastion(lab_maker: LabMaker, tmp_pa
         )
         with ServiceUser(lab) as user:
             run = PawlRun(pawl)
-            assert run.finish(timeout=3600) == 0, run.diagnostics()
+            run.assert_completes(timeout=3600)
         after, measured = pawl.json("status", ok=(0, 1)), pawl.measured()
 
     wait_until_healthy(lab)

@@ -93,11 +93,11 @@ def test_one_plan_upgrades_cilium_and_then_kubernetes(
     pawl.plan(*plan_options(cluster.lab.spec))
     with traffic(requests) as responses:
         run = PawlRun(pawl)
-        code = run.finish(RUN_SECONDS)
+        run.finish(RUN_SECONDS)
 
     measured = {n: (len(r.succeeded), r.failed, r.outages()) for n, r in responses.items()}
     (tmp_path / "clients.json").write_text(json.dumps(measured))
-    assert code == 0, run.diagnostics()
+    run.assert_completes()
     assert run.done("install-add-on", "cordon")[0] == f"kube-system/Release/cilium {cluster.new}"
     wait_until_healthy(cluster.lab)
     assert {n["status"]["nodeInfo"]["kubeletVersion"] for n in cluster.get("nodes")} == {f"v{NEW}"}

@@ -35,12 +35,12 @@ def test_upgrade_reports_every_outage_and_loses_no_database_write(
 
     with traffic(cluster.requests) as responses:
         run = PawlRun(pawl)
-        code = run.finish()
+        run.finish()
 
     outages = [(name, *span) for name, each in responses.items() for span in each.outages()]
     counts = {name: (len(each.succeeded), len(each.failed)) for name, each in responses.items()}
     (tmp_path / "clients.json").write_text(json.dumps({"outages": outages, "requests": counts}))
-    assert code == 0, run.diagnostics()
+    run.assert_completes()
     assert {n["status"]["nodeInfo"]["kubeletVersion"] for n in cluster.get("nodes")} == {f"v{NEW}"}
     cluster.wait_until_healthy()
     assert cluster.database.lost_writes() == set()

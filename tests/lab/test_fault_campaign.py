@@ -128,7 +128,9 @@ def test_random_faults_violate_no_guarantee(lab: Lab, tmp_path: Path, seed: int)
         *checker.avoidable_outages(samples, campaign.events, [*campaign.injected.values()]),
     ]
     for run in {event["run"] for event in campaign.events if event["event"] == "run-started"}:
-        violations += checker.unreported_outages(samples, pawl.json("report", run, ok=(0, 1, 3)))
+        violations += checker.unreported_outages(
+            samples, pawl.json("report", run, ok=(0, 1, 2, 3, 4))
+        )
     assert violations == []
     assert len(campaign.injected) >= len(faults) // 2, "the runs ended before most of the faults"
 

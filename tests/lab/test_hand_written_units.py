@@ -150,7 +150,7 @@ def test_cluster_is_rolled_back_upgraded_and_restored_without_changing_its_layou
     pawl.plan("--to", NEW, "--etcd", ETCD["3.6"])
     with Writer(cluster) as writer:
         run = PawlRun(pawl)
-        assert run.finish(timeout=1800) == 0, run.diagnostics()
+        run.assert_completes(timeout=1800)
     assert not writer.lost()
     for host, components in COMPONENTS.items():
         for name in components:

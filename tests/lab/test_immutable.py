@@ -49,7 +49,7 @@ def test_killed_upgrade_replaces_every_machine_without_user_impact(
         run_until_killed(PawlRun(pawl), "surge")
         run_until_killed(PawlRun(pawl), "retire-machine")
         run = PawlRun(pawl)
-        assert run.finish() == 0, run.diagnostics()
+        run.assert_completes()
         aws.assert_settled(NEW)
 
     assert writer.acknowledged

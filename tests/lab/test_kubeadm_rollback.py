@@ -42,7 +42,7 @@ def workstation(lab: Lab, directory: Path, minors: tuple[str, str]) -> Pawl:
 def upgrade(pawl: Pawl, version: str) -> None:
     pawl.plan("--to", version, "--etcd", "keep")
     run = PawlRun(pawl)
-    assert run.finish(RUN_SECONDS) == 0, run.diagnostics()
+    run.assert_completes(RUN_SECONDS)
 
 
 def create(user: ApiUser, path: str, key: Key, **fields: Any) -> None:
@@ -99,7 +99,7 @@ def test_completed_upgrade_is_rolled_back_without_loss(
         assert any(map(is_api_server_stop, killed.events(RUN_SECONDS))), killed.diagnostics()
         killed.kill()
         resumed = PawlRun(second)
-        assert resumed.finish(RUN_SECONDS) == 0, resumed.diagnostics()
+        resumed.assert_completes(RUN_SECONDS)
         after, rolled_back = second.complete_status(), take_census(user)
         lost = lost_objects(upgraded, rolled_back)
         print(f"{len(upgraded)} objects, lost: {lost}, announced: {announced}", flush=True)

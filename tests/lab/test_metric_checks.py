@@ -181,7 +181,7 @@ def kubelets(pawl: Pawl) -> dict[str, str]:
 
 
 def report(pawl: Pawl, run: str, out: Path) -> tuple[str, dict[str, Any]]:
-    pawl("report", run, "--out", str(out), ok=(0, 1, 3))
+    pawl("report", run, "--out", str(out), ok=(0, 1, 2, 3))
     data = json.loads(next(out.rglob("*.json")).read_text())
     return next(out.rglob("*.html")).read_text(), data
 

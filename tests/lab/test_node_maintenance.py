@@ -78,7 +78,7 @@ def test_one_drain_upgrades_kubernetes_and_containerd_and_reboots(
     killed.kill()
     killed.finish()
     run = PawlRun(pawl)
-    assert run.finish() == 0, run.diagnostics()
+    run.assert_completes()
 
     assert node_versions(pawl) == dict.fromkeys(NODES, (NEW, CONTAINERD))
     assert Counter(killed.done("cordon") + run.done("cordon")) == dict.fromkeys(NODES, 1)

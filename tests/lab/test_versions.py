@@ -141,7 +141,7 @@ def test_upgrade_under_load_loses_no_write_and_fails_no_request(
 
     pawl.plan(*plan_options(lab.spec))
     run = PawlRun(pawl)
-    assert run.finish(timeout=3600) == 0, run.diagnostics()
+    run.assert_completes(timeout=3600)
 
     after = pawl.complete_status()
     assert {server["version"] for server in after["api_servers"]} == {target}

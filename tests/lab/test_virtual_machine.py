@@ -96,7 +96,7 @@ def test_worker_is_upgraded_rebooted_and_rolled_back(lab_maker: LabMaker, tmp_pa
     # At four requests per second, some failed while the emulated CPU also started a pod.
     with traffic({"web": request}, interval=1) as responses:
         run = PawlRun(pawl)
-        assert run.finish(timeout=3600) == 0, run.diagnostics()
+        run.assert_completes(timeout=3600)
         assert cluster.ssh(VM, "cat", BOOT_ID) != boot_id
         assert_vm_runs(cluster, NEW)
         after, measured = pawl.complete_status(), pawl.measured()

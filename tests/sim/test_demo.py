@@ -93,7 +93,7 @@ def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Pa
     assert "shop/StatefulSet/redis (about" in plan
     assert "Announced downtime: shop/StatefulSet/redis" in run
     assert versions(tmp_path) == ({NEW}, {NEW})
-    assert "could not be measured" in pawl(tmp_path, "report", code=3)
+    assert "were not measured" in pawl(tmp_path, "report")
     assert f"API servers   3 on {OLD}\n" in pawl(tmp_path, "rollback")
     workers = ("rollback", "--to", OLD, "--pool", "default")
     preview = pawl(tmp_path, *workers)
@@ -103,7 +103,7 @@ def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Pa
     assert "Full report" not in pawl(tmp_path, *workers, "--yes", "-o", "json")
     assert versions(tmp_path) == ({NEW}, {OLD, NEW})
     title = f"partial rollback to Kubernetes {OLD} (the API servers stay at {NEW})"
-    assert title in pawl(tmp_path, "report", code=3)
+    assert title in pawl(tmp_path, "report")
     assert "Nodes" in pawl(tmp_path, "plan", "--to", NEW)
 
 
@@ -133,7 +133,7 @@ def test_bad_release_scenario_ends_on_the_previous_version(tmp_path: Path) -> No
     assert "The rollback completed" in rollback
     assert "Full report: pawl report " in rollback
     assert versions(tmp_path) == ({OLD}, {OLD})
-    assert f"# demo: rollback to Kubernetes {OLD}\n" in pawl(tmp_path, "report", code=3)
+    assert f"# demo: rollback to Kubernetes {OLD}\n" in pawl(tmp_path, "report")
 
 
 @pytest.mark.full
@@ -156,7 +156,7 @@ def test_completed_upgrade_is_rolled_back_without_its_journal(sandbox: Path) -> 
     pawl(sandbox, "approve", digest)
     assert "verifying plan" in pawl(sandbox, "run", digest)
     assert versions(sandbox) == ({OLD}, {OLD})
-    assert f"rollback to Kubernetes {OLD}" in pawl(sandbox, "report", code=3)
+    assert f"rollback to Kubernetes {OLD}" in pawl(sandbox, "report")
 
 
 def test_maintenance_is_not_mistaken_for_the_upgrade_before_it(sandbox: Path) -> None:
@@ -164,7 +164,7 @@ def test_maintenance_is_not_mistaken_for_the_upgrade_before_it(sandbox: Path) ->
     upgrade = pawl(sandbox, "upgrade", "--to", NEW, "--yes").partition("pawl report ")[2].split()[0]
     assert "Nothing was changed" in pawl(sandbox, "maintain", "--defragment-etcd", "--dry-run")
     pawl(sandbox, "maintain", "--defragment-etcd", "--yes")
-    report = pawl(sandbox, "report", code=3)
+    report = pawl(sandbox, "report")
     assert "maintenance (etcd defragmentation)" in report
     assert "The maintenance completed" in report
     assert f"come from run {upgrade}" in pawl(sandbox, "rollback")
@@ -192,7 +192,7 @@ def test_unannounced_outage_sets_the_exit_code_until_it_is_accepted(sandbox: Pat
     anyio.run(record_outage)
     pawl(sandbox, "approve", plan["digest"], *{s["approval"] for s in plan["steps"]} - {""})
     retry = ("upgrade", "--to", NEW, "--yes")
-    assert "unannounced downtime: a/Rollout/b (20 s)" in pawl(sandbox, *retry, code=1)
+    assert "Unannounced downtime: a/Rollout/b (20 s)" in pawl(sandbox, *retry, code=1)
     assert "completed with 1 incident (1 outage)" in pawl(sandbox, "report", code=1)
     run = pawl(sandbox, *retry, code=1).partition("pawl approve ")[2].split()[0]
     pawl(sandbox, "approve", run, "--reason", "unrelated")

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from pawl.cli.tabular import document
 from pawl.core.model import probe_records
 from pawl.core.model.events import Paused, Resumed, StepFailed, StepStarted, Waiting
+from pawl.core.model.outages import API
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.report import html, markdown
-from pawl.core.report.applications import API
 from pawl.core.report.incidents import incidents
 from pawl.core.report.measured import measure
 from pawl.core.report.report import Report, build, measurement_window

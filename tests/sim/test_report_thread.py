@@ -7,7 +7,7 @@ from pathlib import Path
 
 import anyio
 
-from pawl.app.report import record_unannounced_outages
+from pawl.app.report import record_verdict
 from pawl.core.adapters.store.sqlite_journal import SqliteJournal
 from pawl.simulator.cluster import SimSession
 from support.sim.clusters import ETCD, fast_cluster
@@ -35,4 +35,4 @@ def test_outages_are_read_with_a_prober_and_a_sqlite_journal(tmp_path: Path) -> 
             sessions.append(session)
 
         upgrade()
-        assert anyio.run(record_unannounced_outages, sessions[0], RUN) == ()
+        assert anyio.run(record_verdict, sessions[0], RUN).verdict.result == "done"

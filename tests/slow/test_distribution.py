@@ -58,4 +58,4 @@ def test_installed_wheel_runs_the_demo_without_extras(wheel: Path, tmp_path: Pat
     assert "simulated" in run(pawl, "demo", cwd=tmp_path).lower()
     (config,) = tmp_path.glob("*/pawl.yaml")
     # The simulator sends no traffic, so the report is incomplete.
-    assert run(pawl, "report", cwd=config.parent, exit_code=3).startswith("# demo")
+    assert run(pawl, "report", cwd=config.parent).startswith("# demo")

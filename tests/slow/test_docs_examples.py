@@ -53,8 +53,6 @@ class Example:
 
     @property
     def exit_code(self) -> int:
-        if self.command.startswith("pawl report"):
-            return 3  # the simulator has no probes, so every report is incomplete
         pauses = "--no-wait" in self.command or "n" in self.answers
         return 1 if pauses else 0
 

@@ -30,7 +30,16 @@ class Api:
     `etcd` is etcd's URL without TLS. `etcd_port` is the port for clients that use certificates.
     """
 
-    def __init__(self, port: int, kubeconfig: Path, crt: Path, etcd: str, etcd_port: int) -> None:
+    def __init__(
+        self,
+        port: int,
+        kubeconfig: Path,
+        crt: Path,
+        etcd: str,
+        etcd_port: int,
+        authority: Authority,
+    ) -> None:
+        self.authority = authority
         self.port = port
         self.etcd, self.etcd_port = etcd, etcd_port
         self.url = f"https://127.0.0.1:{port}"
@@ -149,7 +158,7 @@ def api_server(d: Path, *etcd_flags: str) -> Iterator[Api]:
                 assert processes[1].poll() is None, log
                 assert time.monotonic() < end, log
                 time.sleep(0.2)
-        yield Api(secure, kubeconfig, crt, f"http://127.0.0.1:{client}", tls)
+        yield Api(secure, kubeconfig, crt, f"http://127.0.0.1:{client}", tls, authority)
     finally:
         for process in reversed(processes):
             process.kill()

@@ -62,7 +62,7 @@ class Authority:
         self._write(self.ca, certificate.sign(self._key, hashes.SHA256()))
 
     def issue(
-        self, name: str, *, organization: str = "", days: int = 30, only_for: str = ""
+        self, name: str, *, organization: str = "", days: float = 30, only_for: str = ""
     ) -> tuple[Path, Path]:
         """Write `name.crt` and `name.key` (mode 0600), and return their paths.
 
@@ -105,7 +105,7 @@ class Authority:
         return crt, key_file
 
     def _builder(
-        self, subject: x509.Name, key: ec.EllipticCurvePublicKey, days: int
+        self, subject: x509.Name, key: ec.EllipticCurvePublicKey, days: float
     ) -> x509.CertificateBuilder:
         now = datetime.datetime.now(datetime.UTC)
         return (

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from pawl.app.launch import LAUNCH_FILE, Launcher
 from pawl.app.operator_commands import record_plan_author
-from pawl.app.report import record_unannounced_outages
+from pawl.app.report import record_verdict
 from pawl.app.wiring import open_session
 from pawl.core.adapters.store import SqliteJournal
 from pawl.core.engine.identity import holder_identity
@@ -586,14 +586,14 @@ def test_outage_that_only_the_prober_saw_is_shown_in_the_list_and_the_table(tmp_
 
     async def run() -> None:
         await board.poll()
-        await record_unannounced_outages(board.clusters["dev"].session, site.run)
+        await record_verdict(board.clusters["dev"].session, site.run)
         await board.clusters["dev"].open()
         async with client_with_running_board(board) as client:
             with anyio.fail_after(60):
                 while "Affected applications" not in (await client.get("/cluster/dev")).text:
                     await anyio.sleep(0.1)
             page = (await client.get("/")).text
-            assert "done with outage" in page
+            assert "done with problems" in page
             assert "service web (" in page
 
     anyio.run(run)

@@ -4,16 +4,25 @@ repeats an upgrade that was canceled. `pawl approve RUN` accepts a run and lifts
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from pawl.app.cluster import Cluster
 from pawl.app.plan import Goal
-from pawl.app.report import promotion_blocker, recent_runs, report_on
+from pawl.app.report import recent_runs, report_on, verdict_problems
 from pawl.core.decision.cluster_status import accept_command
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
-from pawl.core.model.run_state import ENDED, resume_command
+from pawl.core.model.plan import Plan
+from pawl.core.model.run_state import ENDED, RunState, resume_command
 from pawl.core.ports.journal import Journal
-from pawl.core.verify.analysis.pack import not_passed
+from pawl.core.report.verdict import Result
+
+
+class Problem(NamedTuple):
+    """A message about an earlier run, and the result of its verdict."""
+
+    message: str
+    result: Result
 
 
 def require_not_canceled(journal: Journal, goal: Goal) -> None:
@@ -35,41 +44,55 @@ def require_not_canceled(journal: Journal, goal: Goal) -> None:
             return
 
 
-def unaccepted_problems(cluster: Cluster, goal: Goal) -> Iterator[str]:
-    """Yield a message for each run toward a goal that has problems, newest first.
+def unaccepted_problems(cluster: Cluster, goal: Goal) -> Iterator[Problem]:
+    """Yield the problems of each run toward a goal, newest first.
 
     An upgrade can take several runs, such as one per pool. A run that did not complete counts
     unless a later run has verified the cluster. Runs before a rollback do not count, and for
     maintenance, only the latest run does.
     """
     is_verified = False
+    completed: list[Plan] = []
     for run, plan in recent_runs(cluster.journal):
         if plan.is_rollback and is_verified:
             return
         if not goal.overlaps(plan):
             continue
         view = read_run_state(cluster.journal, run)
-        if (view.outcome == "done" or not is_verified) and not view.approved(view.plan, run):
-            if view.outcome not in ENDED:
-                yield f"Run {run} is unfinished. Continue it with: {resume_command(run)}"
-            elif blocker := promotion_blocker(cluster, run):
-                yield f"Run {run} has problems: {blocker.sentence}"
+        counts = view.outcome == "done" or not is_verified
+        if counts and (problem := _unaccepted_problem(cluster, view, completed)):
+            yield problem
         if not plan.releases:
             return
         is_verified = True
+        if view.outcome == "done":
+            completed.append(plan)
 
 
-def unaccepted_failure(cluster: Cluster) -> str | None:
-    """Return a message if the latest run had an unannounced outage or did not pass its post-run
-    checks, and was not accepted. `pawl run` and `pawl gitops apply` fail for these problems."""
-    run = next((run for run, _ in recent_runs(cluster.journal)), None)
-    if run is None:
+def unreported_skips(journal: Journal, goal: Goal, plan: Plan) -> Iterator[Problem]:
+    """Yield the workers that a plan without changes leaves out, unless the verdict of an earlier
+    run covers them. That run may have used another workstation's journal."""
+    if goal.kubernetes and not any(goal.overlaps(earlier) for _, earlier in recent_runs(journal)):
+        for finding in plan.findings:
+            if finding.code == "PAWL-N016":
+                yield Problem(finding.sentence(), "problems")
+
+
+def unaccepted_failure(cluster: Cluster) -> Problem | None:
+    """Return the problems of the latest run if it has completed, unless they were accepted."""
+    for run, _ in recent_runs(cluster.journal):
+        view = read_run_state(cluster.journal, run)
+        return _unaccepted_problem(cluster, view, []) if view.outcome == "done" else None
+    return None
+
+
+def _unaccepted_problem(cluster: Cluster, view: RunState, later: list[Plan]) -> Problem | None:
+    run = view.run
+    if view.approved(view.plan, run):
         return None
-    view = read_run_state(cluster.journal, run)
-    if view.outcome != "done" or view.is_rollback or view.approved(view.plan, run):
-        return None
-    report = report_on(cluster, run)
-    has_outage = any(row.is_incident for row in report.applications)
-    has_failed = has_outage or any(check.phase == "after" for check in not_passed(report.packs))
-    blocker = promotion_blocker(cluster, run) if has_failed else None
-    return f"Run {run} has problems: {blocker.sentence}" if blocker else None
+    if view.outcome not in ENDED:
+        message = f"Run {run} is unfinished. Continue it with: {resume_command(run)}"
+        return Problem(message, report_on(cluster, run).verdict.result)
+    if blocker := verdict_problems(cluster, run, later):
+        return Problem(f"Run {run} has problems: {blocker.sentence}", blocker.result)
+    return None

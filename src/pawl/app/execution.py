@@ -17,7 +17,7 @@ from pawl.app.cluster import Cluster
 from pawl.app.monitoring import monitored
 from pawl.app.plan_verification import verified_plan
 from pawl.app.progress import SILENT, Progress, RunResult
-from pawl.app.report import record_unannounced_outages
+from pawl.app.report import record_verdict
 from pawl.app.selection import require_same_cluster
 from pawl.core.engine.concurrent import first_exception, with_background_task
 from pawl.core.engine.effects import EffectHook
@@ -30,7 +30,6 @@ from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, WAITING
 from pawl.core.ports.lock import Locked, check_free
 from pawl.core.ports.prober import Load, Prober
-from pawl.core.report.verdict import total_downtime
 
 StopListener = Callable[[StopRequest, anyio.CancelScope], Coroutine[Any, Any, None]]
 """A task that listens for stop requests during a run. Calling `StopRequest.request` ends the run at
@@ -73,12 +72,12 @@ async def execute_run(
         return await run_with_prober(cluster, plan, run, progress, steps, probe=probe)
 
     result = await monitored(cluster, run, progress, execute)
-    if result.done and (outages := await record_unannounced_outages(cluster, run)):
-        progress.on_message(
-            f"unannounced downtime: {total_downtime(outages)}; see pawl report {run}"
-        )
-        return replace(result, outages=outages)
-    return result
+    if not result.done:
+        return result
+    report = await record_verdict(cluster, run)
+    if report.verdict.result != "done" or report.recoveries:
+        progress.on_message(f"{report.verdict.summary}\nFor details: pawl report {run}")
+    return replace(result, report=report)
 
 
 async def execute_plan(
@@ -226,9 +225,7 @@ async def run_with_prober(
     if prober is None:
         return await execute()
     check_free(cluster.lock)
-    was_running = (
-        prober.runs() and not plan.is_rollback
-    )  # left by a resumable run or started manually
+    was_running = prober.runs()  # left by a resumable run or started manually
     try:
         if probe:
             await _start_prober(cluster, prober, plan, run, progress)
@@ -251,15 +248,19 @@ async def _start_prober(
     """Start the availability prober. If neither the prober nor the upgrade was running before, wait
     for the prober to measure a baseline."""
     new = not prober.runs()
+    failure = None
     try:
         await prober.start()
         prober.set_load(Load.FULL)
     except PawlError as error:
-        if not plan.is_rollback:
-            raise PawlError(f"{error}\nTo run without the prober, pass --no-probe") from error
-        progress.on_message(f"continuing without the prober: {error}")
+        failure = error
     seconds = cluster.config.probes.baseline
-    if new and seconds and not plan.is_rollback and not read_run_state(cluster.journal, run).run:
+    if plan.is_rollback:  # The prober must neither prevent nor delay a rollback.
+        if failure:
+            progress.on_message(f"continuing without the prober: {failure}")
+    elif failure:
+        raise PawlError(f"{failure}\nTo run without the prober, pass --no-probe") from failure
+    elif new and seconds and not read_run_state(cluster.journal, run).run:
         progress.on_message(f"measuring the baseline for {seconds:g} s")
         await cluster.clock.sleep(seconds)
 

@@ -103,6 +103,7 @@ async def run_notifications(
         yield
         return
     journal_summary = JournalSummary(session.journal, plan)
+    has_returned = False  # A completed run has no verdict until its post-run checks have ended.
 
     async def try_notify() -> bool:
         try:
@@ -119,7 +120,7 @@ async def run_notifications(
         if found is not None:
             policy = session.config.policy
             status = status_of_plan(*found, session.clock.now(), policy, alive=True)
-        elif view.outcome in ENDED:
+        elif view.outcome in ENDED and has_returned:
             status = status_after_run(view)
         else:
             return True
@@ -137,6 +138,7 @@ async def run_notifications(
             group.cancel_scope.cancel()
     except BaseExceptionGroup as errors:
         raise first_exception(errors) from None
+    has_returned = True
     for seconds in (*retry_delays, 0.0):
         if await try_notify():
             break

@@ -141,7 +141,7 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
     def overlaps(self, plan: Plan) -> bool:
         """Return whether a plan matches, or installs a requested version with any other options."""
         return self.matches(plan) or any(
-            version and not plan.is_rollback and self._includes(version, release)
+            version and self._includes(version, release)
             for version, release in (
                 (self.kubernetes, plan.target.kubernetes),
                 (self.etcd, plan.target.etcd),

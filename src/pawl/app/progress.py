@@ -8,7 +8,7 @@ from pawl.core.engine.run_journal import RunListener
 from pawl.core.model.events import RunEnded
 from pawl.core.model.plan import Plan
 from pawl.core.model.verification import Outcome
-from pawl.core.report.applications import Downtime
+from pawl.core.report.report import Report
 
 
 class RunResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -21,7 +21,7 @@ class RunResult(msgspec.Struct, frozen=True, kw_only=True):
         checks: The outcomes of the verification packs that ran after the run completed.
         rollback: The automatic node rollback (`policy.metric_checks.on_fail`).
         until: For the outcome "waiting", the Unix time at which the maintenance window opens.
-        outages: The unannounced application outages of a completed run.
+        report: The report of a completed run, with its verdict.
     """
 
     run: str
@@ -30,7 +30,7 @@ class RunResult(msgspec.Struct, frozen=True, kw_only=True):
     checks: tuple[Outcome, ...] = ()
     rollback: RunResult | None = None
     until: float | None = None
-    outages: tuple[Downtime, ...] = ()
+    report: Report | None = None
 
     @property
     def done(self) -> bool:

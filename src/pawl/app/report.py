@@ -3,7 +3,7 @@ availability probes."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -17,17 +17,17 @@ from pawl.core.model.errors import JournalLost, PawlError
 from pawl.core.model.events import (
     Approved,
     RunStarted,
-    UnannouncedDowntime,
+    VerdictRecorded,
 )
 from pawl.core.model.plan import Plan
 from pawl.core.model.replay import fold
 from pawl.core.ports.journal import Journal
-from pawl.core.report.applications import Downtime, RunOutages
+from pawl.core.report.applications import RunOutages
 from pawl.core.report.disconnections import measure_while_connected
+from pawl.core.report.end_state import SKIPPED_NODES
 from pawl.core.report.measured import ProbeResults
 from pawl.core.report.report import Report, baseline_interval, build, measurement_window
-from pawl.core.report.verdict import total_downtime
-from pawl.core.verify.analysis.pack import not_passed
+from pawl.core.report.verdict import Result
 
 if TYPE_CHECKING:  # importing this at runtime would load the whole upgrade engine
     from pawl.app.cluster import Cluster
@@ -47,6 +47,7 @@ class PromotionBlocker(msgspec.Struct, frozen=True, kw_only=True):
     plan: str
     why: str
     is_data_loss: bool = False
+    result: Result = "problems"
 
     @property
     def sentence(self) -> str:
@@ -56,27 +57,38 @@ class PromotionBlocker(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def promotion_blocker(cluster: Cluster, run: str) -> PromotionBlocker | None:
-    """Return the problems in a run that block other clusters, or None if it had none. An abort
-    or a rollback is itself a problem."""
+    """Return the reasons why a run blocks other clusters, or None if there are none. These are the
+    problems in its verdict, and the fact that it is a rollback."""
+    blocker, view = verdict_problems(cluster, run), read_run_state(cluster.journal, run)
+    if blocker is None and view.is_rollback:
+        return PromotionBlocker(run=run, plan=view.plan, why="The upgrade was rolled back.")
+    return blocker
+
+
+def verdict_problems(
+    cluster: Cluster, run: str, later_plans: Collection[Plan] = ()
+) -> PromotionBlocker | None:
+    """Return the problems in the verdict of a run that has ended, or None if it has none.
+
+    A skipped node no longer counts if one of the completed `later_plans` has covered it.
+    """
     report = report_on(cluster, run)
-    missed = [indicator for indicator in report.indicators if indicator.ok is False]
-    checks = not_passed(report.packs)
-    problems = dict.fromkeys(
-        text.rstrip(".")
-        for text in (*(i.description for i in missed), *(check.why for check in checks))
-    )
-    view = read_run_state(cluster.journal, run)
-    if view.is_rollback:
-        problems["The upgrade was rolled back"] = None
-    elif view.outcome == "aborted":
-        problems["The run was aborted before it verified the cluster"] = None
+    missed = [indicator for indicator in report.indicators if indicator.is_problem]
+    skipped = set(report.skipped_nodes)
+    for plan in later_plans:
+        skipped -= {step.action.node for step in plan.steps}
+    if not skipped:
+        missed = [indicator for indicator in missed if indicator.name != SKIPPED_NODES]
+    problems = [indicator.description.rstrip(".") for indicator in missed]
+    if report.verdict.result == "aborted":
+        problems.append("The run was aborted before it verified the cluster")
     if not problems:
         return None
-    why = f"{'. '.join(problems)}."
     return PromotionBlocker(
         run=run,
         plan=report.plan,
-        why=why,
+        why=f"{'. '.join(dict.fromkeys(problems))}.",
+        result=report.verdict.result,
         is_data_loss=any(indicator.data_integrity for indicator in missed),
     )
 
@@ -107,14 +119,18 @@ def installing_runs(journal: Journal) -> dict[str, str]:
     return found
 
 
-async def record_unannounced_outages(cluster: Cluster, run: str) -> tuple[Downtime, ...]:
-    """Return the outages of a run that are incidents, and journal a summary of them for the web
-    UI."""
-    outages = tuple(r for r in (await read_report(cluster, run)).applications if r.is_incident)
-    if outages:
-        summary, now = total_downtime(outages), cluster.clock.now()
-        cluster.journal.append(UnannouncedDowntime(at=now, run=run, summary=summary))
-    return outages
+async def record_verdict(cluster: Cluster, run: str) -> Report:
+    """Return the report of a completed run, and journal its verdict."""
+    report = await read_report(cluster, run)
+    cluster.journal.append(
+        VerdictRecorded(
+            at=cluster.clock.now(),
+            run=run,
+            summary=report.verdict.summary,
+            has_problems=report.verdict.result != "done",
+        )
+    )
+    return report
 
 
 async def read_report(cluster: Cluster, run: str) -> Report:

@@ -19,3 +19,15 @@ INTERRUPTED = 130
 """Exit code of a command that was stopped safely by a signal."""
 BROKEN_PIPE = 141
 """Exit code when the reader closed the output pipe, as for a process that SIGPIPE terminates."""
+
+BY_RESULT = {
+    "done": DONE,
+    "problems": FINDINGS,
+    "paused": FINDINGS,
+    "waiting": FINDINGS,
+    "aborted": REFUSED,
+    "incomplete": INCOMPLETE,
+    "failed": ERROR,
+    "interrupted": INTERRUPTED,
+}
+"""The exit code for each result of a verdict, and for each outcome of a run that stopped early."""

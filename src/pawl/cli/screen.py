@@ -16,39 +16,25 @@ from pawl.core.model.events import AnyEvent
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, resume_command
 from pawl.core.ports.journal import PREPARATION
-from pawl.core.verify.analysis.pack import worst
 from pawl.output.live import Interval, LinePrinter, LiveView, Screen, screen_for
-
-EXIT_CODE_BY_OUTCOME = {
-    "done": exit_codes.DONE,
-    "paused": exit_codes.FINDINGS,
-    "waiting": exit_codes.FINDINGS,
-    "aborted": exit_codes.REFUSED,
-    "failed": exit_codes.ERROR,
-    "interrupted": exit_codes.INTERRUPTED,
-}
-"""Exit code of each outcome of a run."""
-EXIT_CODE_BY_CHECK_VERDICT = {"fail": exit_codes.FINDINGS, "error": exit_codes.INCOMPLETE}
-"""Maps the worst result of the post-upgrade verification checks to the exit code of a completed
-run."""
 
 
 def exit_code(result: RunResult) -> int:
     """Return the exit code of a run."""
-    if result.rollback is not None or result.outages:
+    if result.rollback is not None:
         return exit_codes.FINDINGS
     if result.ended is None:
         return exit_codes.INTERRUPTED
-    if result.done:
-        return EXIT_CODE_BY_CHECK_VERDICT.get(worst(result.checks), exit_codes.DONE)
-    return EXIT_CODE_BY_OUTCOME.get(result.ended.outcome, exit_codes.ERROR)
+    if result.report is not None:
+        return exit_codes.BY_RESULT[result.report.verdict.result]
+    return exit_codes.BY_RESULT.get(result.ended.outcome, exit_codes.ERROR)
 
 
 def abort_code(result: RunResult) -> int:
     """Return the exit code for `pawl runs abort`, which is 0 if all temporary changes were
     reverted."""
     code = exit_code(result)
-    return exit_codes.DONE if code == EXIT_CODE_BY_OUTCOME["aborted"] else code
+    return exit_codes.DONE if code == exit_codes.BY_RESULT["aborted"] else code
 
 
 class RunScreen(Progress):

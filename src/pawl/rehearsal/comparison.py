@@ -106,14 +106,17 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
             *missing,
             *self._stuck_controllers(),
         ]
-        found += () if self.is_rollback else (*self._changes(), *self._new_warnings())
+        warning_codes = set()
+        if self.is_rollback:
+            warning_codes.add("R003")
+        else:
+            found += (*self._changes(), *self._new_warnings())
         return [
             new_finding(
                 code,
                 subject,
                 f"{problem} after {self.stage}",
-                warn=(self.is_rollback and code == "R003")
-                or missing.get((code, subject, problem), False),
+                warn=code in warning_codes or missing.get((code, subject, problem), False),
             )
             for code, subject, problem in found
         ]

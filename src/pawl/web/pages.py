@@ -37,7 +37,7 @@ from pawl.core.planning.rollback.paths import without_failed_rollbacks
 from pawl.core.report import rehearsal
 from pawl.core.report.plan_comparison import compare
 from pawl.core.report.tables import MAX_SIMILAR_ROWS, application_table
-from pawl.core.report.verdict import describe_goal, total_downtime
+from pawl.core.report.verdict import describe_kind, total_downtime
 from pawl.core.scheduling.predict import wall_seconds
 from pawl.core.scheduling.windows import format_time_short
 from pawl.output.suggested import with_user_options
@@ -62,7 +62,7 @@ STATUS_LABELS: dict[Kind, tuple[str, str]] = {
     "paused": ("II", "paused"),
     "approval": ("?", "needs approval"),
     "rolled-back": ("↩", "rolled back"),
-    "outage": ("!", "done with outage"),
+    "problems": ("!", "done with problems"),
     "running": ("▶", "running"),
     "waiting": ("○", "waiting"),
     "idle": ("\N{EN DASH}", "nothing planned"),
@@ -217,7 +217,6 @@ def cluster_page(tracked: DashboardCluster, permissions: Permissions, *, launche
     update, is_finished = alert_for(tracked.status, view), not tracked.status.steps
     planned, state = (context.plan, context.view) if context else (plan, view)
     groups = progress.node_groups(planned, state, alive=tracked.alive) if planned else ()
-    describe = describe_goal if planned and planned.is_rollback else describe_target
     log = tracked.run_log()
     downtime = log.downtime if log else ()
     buttons = action_buttons(context) if context and permissions.operate else ()
@@ -232,7 +231,9 @@ def cluster_page(tracked: DashboardCluster, permissions: Permissions, *, launche
         "resumes": view.resumes,
         "message": tracked.status.why,
         "estimate": _completion_estimate(tracked, time.time()),
-        "target": describe(planned) if planned else "",
+        "target": f"{describe_kind(planned).capitalize()}: {describe_target(planned)}"
+        if planned
+        else "",
         "version": tracked.kubernetes_version(),
         "phases": progress.phases(planned, state) if planned else (),
         "running": running[:MAX_NODE_TILES],

@@ -11,6 +11,7 @@ from pawl.core.model.events import (
     EffectDone,
     EffectIntended,
     OutageChanged,
+    RecoveryChanged,
     Rollback,
     RunEnded,
     StepDone,
@@ -65,7 +66,7 @@ class RunLog:
         self.downtime = self._observed.downtime(measured) if self._observed else ()
 
     def _affects_downtime(self, event: AnyEvent) -> bool:
-        if isinstance(event, OutageChanged | Rollback):
+        if isinstance(event, OutageChanged | RecoveryChanged | Rollback):
             return True
         if isinstance(event, EffectIntended | EffectDone):
             return event.effect == "evict" or event.step in self._plan.api_downtime

@@ -80,7 +80,7 @@ def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str, etc
         killed = PawlRun(pawl)
         assert killed.kill_at(is_second_member_stop), killed.diagnostics()
         run = PawlRun(pawl)
-        assert run.finish() == 0, run.diagnostics()
+        run.assert_completes()
 
     after = pawl.complete_status()
     ids = {m["host"]: m["member_id"] for m in before["members"]}

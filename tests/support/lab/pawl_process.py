@@ -30,6 +30,7 @@ from lab.cluster import Lab
 from pawl import open_session, status
 from pawl.cli.main import main
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.report.indicators import evaluate_indicators
 from pawl.core.report.measured import ProbeResults
 from pawl.core.verify.prober import process as prober
 from support.lab import journal_checks
@@ -184,7 +185,9 @@ class Pawl:
 
     def measured(self, *run: str) -> ProbeResults:
         """Return the prober's measurements of the given run, or else of the newest one."""
-        return msgspec.convert(self.json("report", *run, ok=(0, 1, 3))["measured"], ProbeResults)
+        return msgspec.convert(
+            self.json("report", *run, ok=(0, 1, 2, 3, 4))["measured"], ProbeResults
+        )
 
     def run(self, *words: str, ok: tuple[int, ...] = (0,)) -> str:
         """Run `pawl run` to completion, and return the reason that the run ended."""
@@ -223,6 +226,7 @@ class PawlRun:
             text=True,
             env=pawl.environment,
         )
+        self._pawl = pawl
         RUNNING.append(self.process)
         self.seen: list[Event] = []
         self.errors: list[str] = []
@@ -321,6 +325,24 @@ class PawlRun:
         for _ in self.events(timeout):
             pass
         return self.process.returncode
+
+    def assert_completes(self, timeout: float = COMMAND_TIMEOUT_SECONDS) -> None:
+        """Wait for a probed run, and check that it completes without an outage or a skipped node.
+
+        A busy test host can miss the prober's targets, which gives exit code 1. Tests check the
+        measurements separately.
+        """
+        code = self.process.returncode
+        if code is None:
+            code = self.finish(timeout)
+        assert code in (0, 1), self.diagnostics()
+        report = self._pawl.json("report", ok=(code,))
+        assert report["outcome"] == "done", self.diagnostics()
+        measured = msgspec.convert(report["measured"], ProbeResults | None)
+        targets = evaluate_indicators(measured, unreverted_changes=None)
+        missed = {i["name"] for i in report["indicators"] if i["ok"] is False}
+        assert missed <= {t.name for t in targets if not t.data_integrity}, report["verdict"]
+        assert code == bool(missed), report["verdict"]
 
     def diagnostics(self) -> str:
         """Return the last 15 events and the error output, for use in an assertion message."""

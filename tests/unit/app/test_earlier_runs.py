@@ -53,7 +53,7 @@ def accept_run(session: Session, run: str) -> None:
 
 
 def blocking_runs(session: Session, goal: Goal = GOAL) -> list[str]:
-    return [message.split()[1] for message in unaccepted_problems(session, goal)]
+    return [problem.message.split()[1] for problem in unaccepted_problems(session, goal)]
 
 
 @pytest.mark.parametrize("outcome", ["aborted", "failed"])

@@ -146,7 +146,7 @@ async def apply_merged(
             return aborted
     elif unfinished:
         result = await execute(unfinished)
-    if result is None or (result.done and history.is_rollback(journal, result.run)):
+    if result is None or (result.done and read_run_state(journal, result.run).is_rollback):
         result = await upgrade() or result
     if infrastructure is None or is_applied or (result is not None and not result.done):
         return result

@@ -18,11 +18,6 @@ def unfinished_run(journal: Journal) -> str:
     return newest if newest and read_run_state(journal, newest).outcome not in ENDED else ""
 
 
-def is_rollback(journal: Journal, run: str) -> bool:
-    """Return whether a run is a rollback of an earlier run."""
-    return journal.plan(read_run_state(journal, run).plan, past=True).is_rollback
-
-
 def unfinished_rollback(journal: Journal, desired: DesiredVersions) -> Plan | None:
     """Return the plan of the unfinished run if it is a rollback to the desired versions."""
     if not (run := unfinished_run(journal)):
@@ -34,9 +29,11 @@ def unfinished_rollback(journal: Journal, desired: DesiredVersions) -> Plan | No
 def conflicting_run_errors(journal: Journal, desired: DesiredVersions) -> tuple[str, ...]:
     """Return an error if an unfinished run targets versions other than the desired ones."""
     run = unfinished_run(journal)
-    if not run or is_rollback(journal, run):
+    if not run:
         return ()
     plan = journal.plan(read_run_state(journal, run).plan, past=True)
+    if plan.is_rollback:
+        return ()
     run_target = plan.releases
     if run_target == versions_file.pinned_releases(desired) or plan.target.requested == desired:
         return ()
@@ -87,7 +84,7 @@ def cancellation_reason(journal: Journal, merge: Commit, *, is_revert: bool) -> 
     for run in journal.runs() if approved else ():
         view = read_run_state(journal, run)
         if view.plan in approved:
-            if next_run and is_rollback(journal, next_run):
+            if next_run and read_run_state(journal, next_run).is_rollback:
                 return f"run {next_run} rolled back this upgrade"
             if is_revert and view.outcome == "done":
                 return f"the cluster was upgraded outside of Git after run {run}"

@@ -79,8 +79,7 @@ def _promotion_blockers(reports: Sequence[Report], accepted: AcceptedFailures) -
     """Yield an error for each failed metric or check that the operator has not accepted, and for
     each `--accept` option that matches no failure."""
     missed = [(f.name, f"{f.description} (target: {f.target})")
-              for report in reports for f in report.indicators if f.ok is False]  # fmt: skip
-    missed += [(check.check, check.why) for r in reports for check in not_passed(r.packs)]
+              for report in reports for f in report.indicators if f.is_problem]  # fmt: skip
     unacceptable = {f.name for r in reports for f in r.indicators if f.data_integrity}
     for name, description in missed:
         if name in unacceptable:
@@ -95,7 +94,8 @@ def _promotion_blockers(reports: Sequence[Report], accepted: AcceptedFailures) -
 def format_evidence(report: Report, name: str, accepted: AcceptedFailures) -> str:
     """Format a run's results as Markdown for the promotion's commit message."""
     results = [(f.name, f"{f.value} (target: {f.target})") for f in report.indicators]
-    results += [(check.check, check.verdict) for check in report.packs]
+    failed = not_passed(report.packs)  # These are also indicators.
+    results += [(check.check, check.verdict) for check in report.packs if check not in failed]
     items = [
         f"{label}: {result}. Accepted by the author of this commit: {accepted[label]}"
         if label in accepted and result != "pass"

@@ -64,7 +64,7 @@ class Presenter:
         time.sleep(self._pause)
 
     def report(self) -> None:
-        self.pawl("report", "--summary", expect=exit_codes.INCOMPLETE)  # there are no probes
+        self.pawl("report", "--summary")
 
     def suggest(self, *commands: tuple[str, str]) -> None:
         """Print the commands to try next, each with a comment."""

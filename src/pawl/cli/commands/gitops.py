@@ -139,8 +139,8 @@ async def apply(
             session, RunScreen(output), phase, lambda p: apply(progress=p)
         )
         if result is None and (failure := unaccepted_failure(session)):
-            print(failure, file=sys.stderr)
-            return exit_codes.FINDINGS
+            print(failure.message, file=sys.stderr)
+            return exit_codes.BY_RESULT[failure.result]
     if result is None:
         print(f"{_name(environment)} already runs these versions", file=sys.stderr)
         return exit_codes.DONE

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from typing import Annotated, Literal
-
-import anyio
 
 from pawl.app import wiring
 from pawl.app.report import report_on
@@ -19,7 +16,7 @@ from pawl.core.report.report import Report
 from pawl.output.markdown import print_markdown
 
 
-def report(
+async def report(
     run: str = "",
     /,
     *,
@@ -30,8 +27,8 @@ def report(
 ) -> int:
     """Report on a run: its steps, versions, user impact and reverted temporary changes.
 
-    Exit codes: 0 success, 1 the run failed, had an unannounced outage or missed a target,
-    3 something was not measured, a metric check failed, or the run is unfinished.
+    The exit code is that of the run (see `pawl run`), or 3 if the run is in progress or was
+    interrupted. A gap in the prober's measurements does not change the exit code.
 
     For example:
 
@@ -50,12 +47,8 @@ def report(
     out
         Write report.md, .json, .html and .svg to this directory instead of printing the report.
     """
-
-    async def load() -> Report:
-        async with wiring.open_session(config, offline=True) as session:
-            return report_on(session, run)
-
-    run_report = anyio.run(load)
+    async with wiring.open_session(config, offline=True) as session:
+        run_report = report_on(session, run)
     if out is None and output == "yaml":
         print(document(run_report, "yaml"), end="")
     elif out is None and output == "md":
@@ -66,14 +59,7 @@ def report(
         write_report(run_report, out)
         print(run_report.verdict.summary)
         print(f"Report: {out / 'report.html'} (also .md, .json and .svg)")
-    if run_report.verdict.ok is None:
-        print(
-            f"The exit code is {exit_codes.INCOMPLETE} because the result is inconclusive: the run "
-            "is unfinished, a metric check failed, or something could not be measured.",
-            file=sys.stderr,
-        )
-        return exit_codes.INCOMPLETE
-    return exit_codes.DONE if run_report.verdict.ok else exit_codes.FINDINGS
+    return exit_codes.BY_RESULT[run_report.verdict.result]
 
 
 def print_summary(run_report: Report) -> None:

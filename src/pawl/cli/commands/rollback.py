@@ -9,11 +9,13 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from pawl.app import etcd_restore, wiring
+from pawl.app.earlier_runs import unaccepted_failure
 from pawl.app.notifications import run_notifications
 from pawl.app.report import report_on
 from pawl.app.rollback import run_rollback
 from pawl.app.rollback_restore import Restore
 from pawl.app.rollback_selection import RollbackSelection, find_rollback
+from pawl.cli import exit_codes
 from pawl.cli.commands.etcd import print_restore
 from pawl.cli.commands.plan import Nodes, print_text
 from pawl.cli.commands.report import print_summary
@@ -103,6 +105,10 @@ async def rollback(
         if rollback_plan is None:
             done = "Nothing to roll back: no selected component is newer than the target."
             print(done, *selection.alternatives, sep="\n", file=stream)
+            # A retried job must not hide the problems of its first attempt.
+            if yes and (failure := unaccepted_failure(session)):
+                print(failure.message, file=stream)
+                return exit_codes.BY_RESULT[failure.result]
             return 0
         if output != "json":
             _print_preview(rollback_plan, selection.state)

@@ -158,9 +158,10 @@ async def run(
     the run immediately, and you can still resume it. `-o table` shows a live view, or plain lines
     without a terminal. `-o json` prints one event per line (with --dry-run, one change per line).
 
-    Exit codes: 0 done, 1 paused, waiting for a window or an approval, or done with an unannounced
-    outage, 2 refused or aborted, 3 done but a verification pack could not run afterward, 4 failed,
-    75 another pawl process is running on this cluster, 130 stopped by a signal.
+    Exit codes: 0 done, 1 paused, waiting for a window or an approval, or done with problems (an
+    outage, a skipped node, a missed target or a failed check), 2 refused or aborted, 3 done but the
+    final checks could not run, 4 failed, 75 another pawl process is running on this cluster,
+    130 stopped by a signal.
 
     For example:
 
@@ -300,13 +301,11 @@ async def _open_session_with_retry(
 
 def print_dry_run(result: DryRunResult, output: str) -> int:
     """Print the changes from a dry run, and return the exit code."""
-    from pawl.cli.screen import EXIT_CODE_BY_OUTCOME
-
     start = result.changes[0].at if result.changes else 0.0
     code = (
         exit_codes.ERROR
         if result.violations
-        else EXIT_CODE_BY_OUTCOME.get(result.ended.outcome, exit_codes.ERROR)
+        else exit_codes.BY_RESULT.get(result.ended.outcome, exit_codes.ERROR)
     )
     if output == "json":
         for change in result.changes:

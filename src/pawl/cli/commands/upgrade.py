@@ -11,7 +11,12 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from pawl.app import operator_commands, wiring
-from pawl.app.earlier_runs import require_not_canceled, unaccepted_problems
+from pawl.app.earlier_runs import (
+    Problem,
+    require_not_canceled,
+    unaccepted_problems,
+    unreported_skips,
+)
 from pawl.app.plan import Goal
 from pawl.app.report import report_on
 from pawl.app.selection import plan_to_resume
@@ -79,13 +84,12 @@ async def upgrade(
     Before the confirmation, pawl offers to rehearse the plan (see `pawl check rehearse`). If the
     rehearsal does not pass, the command ends with the exit code of `pawl check rehearse`.
 
-    The exit codes are those of `pawl run`, except that a completed run also returns 1 if it missed
-    an availability or latency target.
+    The exit codes are those of `pawl run`.
 
     With --yes, the command is safe to retry. It continues an unfinished run that has the same
     target, but never ends a pause or resets a failed step. It refuses to repeat a run that was
-    aborted or rolled back, and exits with code 1 if an earlier run to this version has problems.
-    In both cases, `pawl approve RUN` accepts the run.
+    aborted or rolled back, and repeats the exit code of an earlier run to this version that has
+    problems. In both cases, `pawl approve RUN` accepts the run.
 
     For example:
 
@@ -164,7 +168,8 @@ async def _plan_and_run(
         return plan_command.print_refusal(refused, "text")
     if not plan_command.print_plan(plan, "text"):
         async with wiring.open_session(config, offline=True) as session:
-            return _print_problems(session, goal)
+            skips = unreported_skips(session.journal, goal, plan)
+            return _print_problems([*unaccepted_problems(session, goal), *skips])
     print(flush=True)
     async with wiring.open_session(config) as session:
         if options.dry_run:
@@ -192,7 +197,8 @@ async def _run_and_report(plan: Plan, goal: Goal, config: Path | None, *, probe:
         return code
     async with wiring.open_session(config, offline=True) as session:
         print_summary(report_on(session, screen.result.run))
-        return max(code, _print_problems(session, goal))
+        earlier = _print_problems(list(unaccepted_problems(session, goal)))
+        return code or earlier
 
 
 def _unfinished_plan(session: Session, goal: Goal, *, may_continue: bool) -> Plan | None:
@@ -219,12 +225,11 @@ def _unfinished_plan(session: Session, goal: Goal, *, may_continue: bool) -> Pla
     )
 
 
-def _print_problems(session: Session, goal: Goal) -> int:
-    """Print the unaccepted problems of the runs toward a goal, and return the exit code."""
-    problems = list(unaccepted_problems(session, goal))
+def _print_problems(problems: list[Problem]) -> int:
+    """Print the problems, and return the exit code of the first."""
     for problem in problems:
-        print(problem)
-    return exit_codes.FINDINGS if problems else exit_codes.DONE
+        print(problem.message)
+    return exit_codes.BY_RESULT[problems[0].result] if problems else exit_codes.DONE
 
 
 async def _confirm_plan(plan: Plan) -> bool:

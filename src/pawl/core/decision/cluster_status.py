@@ -25,7 +25,7 @@ Kind = Literal[
     "paused",
     "approval",
     "rolled-back",
-    "outage",
+    "problems",
     "running",
     "waiting",
     "idle",
@@ -33,9 +33,9 @@ Kind = Literal[
 ]
 KINDS: tuple[Kind, ...] = get_args(Kind)
 """The status categories, most urgent first."""
-NEEDS_OPERATOR = KINDS[:5]
+NEEDS_OPERATOR = KINDS[:6]
 """The status categories in which an upgrade cannot continue without an operator."""
-COMPLETED: tuple[Kind, ...] = ("rolled-back", "outage", "done")
+COMPLETED: tuple[Kind, ...] = ("rolled-back", "problems", "done")
 """The status categories of a run that has completed all its steps."""
 
 
@@ -81,14 +81,17 @@ def status_of_plan(
 
 def status_after_run(view: RunState) -> ClusterStatus:
     """Return a cluster's status after its run has ended, without loading the plan or its steps."""
-    if view.outcome == "done" and view.is_rollback:
-        why = "The upgrade was rolled back. To upgrade again, create a new plan."
-        return ClusterStatus(kind="rolled-back", why=why, plan=view.plan, run=view.run)
-    if view.outcome == "done" and view.unannounced_downtime:
-        why = f"The run completed with unannounced downtime: {view.unannounced_downtime}."
-        return ClusterStatus(kind="outage", why=why, plan=view.plan, run=view.run)
-    kind: Kind = "done" if view.outcome == "done" else "idle"
-    return ClusterStatus(kind=kind, why=view.outcome_why, plan=view.plan, run=view.run)
+    kind: Kind = "done"
+    why = view.verdict or view.outcome_why
+    if view.outcome != "done":
+        kind = "idle"
+    elif view.has_problems:
+        kind = "problems"
+    elif view.is_rollback:
+        kind = "rolled-back"
+        why = view.verdict or "The upgrade was rolled back."
+        why += " To upgrade again, create a new plan."
+    return ClusterStatus(kind=kind, why=why, plan=view.plan, run=view.run)
 
 
 def accept_command(run: str) -> str:

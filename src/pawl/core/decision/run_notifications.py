@@ -55,9 +55,11 @@ def alert_for(status: ClusterStatus, view: RunState) -> RunAlert | None:
         return RunAlert(
             key=f"{plan} {name}", status=f"waits for the approval {name}", command=command
         )
+    if status.kind == "problems":
+        what = "has completed a run with problems"
+        return RunAlert(key=f"{run} problems", status=what, command=f"pawl report {run}")
     if status.kind in COMPLETED:
         what = "was rolled back" if status.kind == "rolled-back" else "is upgraded"
-        what += ", but had an outage" if status.kind == "outage" else ""
         return RunAlert(key=f"{run} done", status=what, command=f"pawl report {run}")
     if not (run or plan) or status.kind not in ("paused", "failed", "stopped"):
         return None

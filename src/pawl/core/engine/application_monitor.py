@@ -10,6 +10,7 @@ from anyio.abc import TaskGroup
 
 from pawl.core.decision import dead_workers
 from pawl.core.drain.state.watch_cache import WatchCache
+from pawl.core.engine.recovery_monitor import RecoveryMonitor
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.model.actions import Preflight
 from pawl.core.model.errors import PawlError
@@ -56,6 +57,7 @@ class ApplicationMonitor:
             s for s in run.plan.steps if s.action.node and not s.action.NON_DISRUPTIVE
         ]
         self._tracker: Tracker | None = None
+        self._recoveries: RecoveryMonitor | None = None
         self._is_active = self._is_restored = False
         self._changed = anyio.Event()
         self._saved: dict[str, Baseline] | None = None
@@ -67,6 +69,9 @@ class ApplicationMonitor:
     def start(self) -> None:
         """Start the watches. A new run has no baseline until its preflight step takes one."""
         run, view = self._run, self._run.record.view()
+        if run.plan.origin is not None:
+            self._recoveries = RecoveryMonitor(run, run.plan.origin.run)
+            self._group.start_soon(self._recoveries.follow_components)
         if not run.cluster.state.api_servers:
             return
         self._is_active = True
@@ -96,6 +101,17 @@ class ApplicationMonitor:
         self._saved_at = -inf
         self._evaluate()
         self._is_active = False
+        if self._recoveries is not None:
+            self._recoveries.update_components()
+
+    def unrecovered(self) -> list[str]:
+        """Return the subjects that are down or unreadable, unless an operator has accepted that or
+        they were already down before the upgrade."""
+        down = {r.subject for r in self.regressions() if not r.healthy}
+        down = {subject for subject in down if not probes.is_probe(subject)}
+        if self._recoveries is not None:
+            down.update(r.subject for r in self._recoveries.applications if r.is_unresolved)
+        return sorted(down)
 
     def regressions(self, *, since: float = inf) -> list[Regression]:
         """Return the current regressions that the operator has not accepted, worst first.
@@ -201,10 +217,14 @@ class ApplicationMonitor:
             for subject, baseline in tracker.baseline.items():
                 applications.restore(subject, baseline.workloads, baseline.vacated, cordoned)
         subjects = applications.take_changed() | tracker.unsettled if is_readable else set()
+        if is_readable and self._recoveries is not None:
+            subjects.update(recovery.subject for recovery in self._recoveries.applications)
         if subjects or states or not self._is_restored:
             self._is_restored, run = True, self._circumstances()
             for subject in sorted(s for s in subjects if not probes.is_probe(s)):
                 states[subject] = applications.availability(subject, run)
+            if self._recoveries is not None:
+                self._recoveries.update_applications(states)
             for outage in tracker.update(states, run):
                 self._run.record.append(OutageChanged(outage=outage, **self._run.record.stamp()))
             for subject in states.keys() - tracker.unsettled:

@@ -13,7 +13,7 @@ import msgspec
 
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.names import OptionalVersion
-from pawl.core.model.outages import Baseline, Coverage, Outage, Regression
+from pawl.core.model.outages import Baseline, Coverage, Outage, Recovery, Regression
 from pawl.core.model.pod_network import NodeResult
 from pawl.core.model.rehearsal import Rehearsal
 from pawl.core.model.verification import BacktestResult, MetricEvaluation, Outcome
@@ -200,9 +200,16 @@ class Rehearsed(Event, frozen=True, kw_only=True, tag="rehearsed"):
 
 
 class UnannouncedDowntime(Event, frozen=True, kw_only=True, tag="unannounced-downtime"):
-    """A summary of the unannounced outages of a completed run."""
+    """A summary of the unannounced outages of a completed run. Only pawl 0.4 wrote this event."""
 
     summary: str
+
+
+class VerdictRecorded(Event, frozen=True, kw_only=True, tag="verdict"):
+    """The verdict of a completed run, so that the web UI and notifications need no report."""
+
+    summary: str
+    has_problems: bool
 
 
 class Detail(Event, frozen=True, kw_only=True, tag="detail"):
@@ -327,6 +334,12 @@ class OutageChanged(Detail, frozen=True, kw_only=True, tag="outage"):
     outage: Outage
 
 
+class RecoveryChanged(Detail, frozen=True, kw_only=True, tag="recovery"):
+    """A subject was down when a rollback started, or its status has changed since."""
+
+    recovery: Recovery
+
+
 class CoverageChanged(Detail, frozen=True, kw_only=True, tag="availability-coverage"):
     """pawl started or stopped observing application availability."""
 
@@ -388,6 +401,7 @@ AnyEvent = (
     | NetworkBaseline
     | Rehearsed
     | UnannouncedDowntime
+    | VerdictRecorded
     | Detail
     | HostStatus
     | Rollback
@@ -401,6 +415,7 @@ AnyEvent = (
     | NetworkTested
     | BaselineChanged
     | OutageChanged
+    | RecoveryChanged
     | CoverageChanged
     | MetricResults
     | Backtested
@@ -419,3 +434,9 @@ def outages(events: Iterable[Event]) -> list[Outage]:
     records = (event.outage for event in of_type(events, OutageChanged))
     latest = {(outage.started, outage.subject): outage for outage in records}
     return [latest[key] for key in sorted(latest)]
+
+
+def recoveries(events: Iterable[Event]) -> list[Recovery]:
+    """Return the latest record of each subject that was down when a rollback started."""
+    latest = {e.recovery.subject: e.recovery for e in of_type(events, RecoveryChanged)}
+    return list(latest.values())

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from typing import Literal
+
 import msgspec
 
+API = "Kubernetes API"
+EarlierHealth = Literal["healthy", "down", "unknown"]
 RELAPSE_SECONDS = 120.0
 """A failure that follows the previous one within this many seconds continues the same regression.
 A pod without a readiness probe is Ready between its crashes."""
@@ -30,6 +34,32 @@ class Outage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     such as the workload's own rollout with the Recreate strategy. Empty otherwise."""
     has_failed: bool = False
     """Whether a pod crashed or stopped working, as opposed to being moved or replaced."""
+
+
+class Recovery(msgspec.Struct, frozen=True, kw_only=True):
+    """An application or a component that was down when a rollback started.
+
+    Attributes:
+        subject: The subject of an `Outage`, a probed service, `API`, or "COMPONENT on HOST".
+        before_upgrade: Its health before the upgrade that is rolled back.
+        status: Its latest status. "removed" includes a replaced machine and a scale-down to zero.
+        at: The Unix time at which it recovered or was removed, or None.
+    """
+
+    subject: str
+    before_upgrade: EarlierHealth
+    status: Literal["down", "recovered", "removed"] = "down"
+    at: float | None = None
+
+    @property
+    def is_component(self) -> bool:
+        """Return whether the subject is the API, a control plane component or a kubelet."""
+        return "/" not in self.subject and not self.subject.startswith("service ")
+
+    @property
+    def is_unresolved(self) -> bool:
+        """Return whether the subject is still down, and the upgrade may be the cause."""
+        return self.status == "down" and self.before_upgrade != "down"
 
 
 class Coverage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -195,6 +195,13 @@ class Note(Record, frozen=True, kw_only=True, tag="n"):
     text: str
 
 
+class NotMeasured(Record, frozen=True, kw_only=True, tag="x"):
+    """A request has no result because of a problem of the prober, such as an expired credential."""
+
+    probe: str
+    why: str
+
+
 class Stopped(Record, frozen=True, kw_only=True, tag="stop"):
     """The last record in a prober file. If it is missing, the prober did not exit cleanly."""
 
@@ -220,6 +227,7 @@ AnyRecord = (
     | Writing
     | HashSeen
     | Note
+    | NotMeasured
     | Stopped
     | Unreadable
 )

@@ -35,6 +35,7 @@ from pawl.core.model.events import (
     StepFailed,
     StepStarted,
     UnannouncedDowntime,
+    VerdictRecorded,
     Waiting,
 )
 from pawl.core.model.rehearsal import Rehearsal, Verdict
@@ -264,7 +265,10 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
         case ApprovalsExpired():
             return replace(view, approvals=tuple(a for a in view.approvals if a[0] != event.digest))
         case UnannouncedDowntime():
-            return replace(view, unannounced_downtime=event.summary)
+            summary = f"The run completed with unannounced downtime: {event.summary}."
+            return replace(view, verdict=summary, has_problems=True)
+        case VerdictRecorded():
+            return replace(view, verdict=event.summary, has_problems=event.has_problems)
         case NodesDeleted():
             return replace(view, deleted_nodes=view.deleted_nodes + event.nodes)
         case RegressionsFound():

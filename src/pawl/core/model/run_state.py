@@ -144,7 +144,10 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     aborted: str = ""
     aborted_by: str = ""
     interrupted: tuple[str, ...] = ()
-    unannounced_downtime: str = ""
+    verdict: str = ""
+    """The summary of a completed run's verdict, or "" if it has not been recorded."""
+    has_problems: bool = False
+    """Whether that verdict gives a nonzero exit code."""
     regressions: dict[str, int] = {}
     """The healthy replicas of each application for which the run is paused."""
     regression_began: float | None = None

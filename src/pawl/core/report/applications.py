@@ -17,18 +17,19 @@ from msgspec.structs import replace
 from pawl.core.model import events as journal
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.events import AnyEvent, outages
-from pawl.core.model.outages import RELAPSE_SECONDS, Outage
+from pawl.core.model.outages import API, RELAPSE_SECONDS, Outage
 from pawl.core.model.plan import API_CLIENTS, Plan
 from pawl.core.model.probe_records import ENDPOINT_PROBE, Interval
 from pawl.core.report.measured import ProbeResults
 from pawl.core.report.probe_stats import merge_intervals
 from pawl.core.report.redundancy import planned_outages
 
-API = "Kubernetes API"
 API_PROBES = ("api new", "api reused")
 PROPAGATION_SECONDS = 5.0
 """Seconds by which clients may notice an outage earlier or later than pawl does, because readiness
 probes, kube-proxy and load balancer health checks each add a delay."""
+RECONNECT_SECONDS = 30.0
+"""Seconds that a load balancer and its clients may need to notice that the API has recovered."""
 OVERRUN_FACTOR = 2.0
 """The multiple of its prediction above which an announced outage is marked as too long."""
 CRASH_LOOP_FAILURES = 3
@@ -87,6 +88,7 @@ class RunOutages:
             e for e in events if isinstance(e, journal.EffectDone) and e.effect == "evict"
         ]
         self._windows = {a: self._windows_of(a) for a in plan.downtime}
+        self._initial = self._initial_outages()
 
     def announced_windows(self) -> dict[str, list[Interval]]:
         """Return, by probe name, the periods in which the plan explains failed or slow requests."""
@@ -99,7 +101,27 @@ class RunOutages:
         for announcement, spans in self._windows.items():
             for name in _probe_names(announcement):
                 windows.setdefault(name, []).extend(spans)
+        for name, span in self._initial.items():
+            windows[name] = [*windows.get(name, ()), span]
         return windows
+
+    def _initial_outages(self) -> dict[str, Interval]:
+        """Return, by probe name, the rest of an outage that began before a rollback started."""
+        spans: dict[str, Interval] = {}
+        records = journal.recoveries(self._events)
+        members_down = sum(record.subject.startswith("etcd on ") for record in records)
+        for record in records:
+            end = record.at or self._end
+            names = [record.subject]
+            if record.subject == API:
+                names, end = [*API_PROBES, ENDPOINT_PROBE, "watch"], end + RECONNECT_SECONDS
+                if 2 * members_down >= len(self._plan.source.members):
+                    names.append("etcd")
+            elif record.subject.startswith("kube-apiserver on "):
+                names = [ENDPOINT_PROBE]  # This probe has no failover.
+            for name in names:
+                spans[name] = Interval(0.0, max(end, spans[name].end if name in spans else 0.0))
+        return spans
 
     def downtime(self, measured: ProbeResults | None) -> tuple[Downtime, ...]:
         """Return every observed or announced outage, worst result first, then longest first.
@@ -113,7 +135,9 @@ class RunOutages:
             causes = [a for a in self._windows if probe.name in _probe_names(a)]
             rows += [self._row(probe.name, span) for span in probe.outages]
             if probe.name != ENDPOINT_PROBE:
-                rows += [self._explained(probe.name, s, causes) for s in probe.announced_outages]
+                initial = self._initial.get(probe.name, Interval(0.0, 0.0))
+                later = [s for s in probe.announced_outages if s.start >= initial.end]
+                rows += [self._explained(probe.name, s, causes) for s in later]
         announced = {p.name: p.announced_outages for p in (measured.probes if measured else ())}
         for clients, steps in (self._plan.client_downtime or {}).items():
             rows += self._step_totals(API_CLIENTS[clients], announced.get(clients, ()), steps)

@@ -138,11 +138,8 @@ def _next_command(events: Sequence[AnyEvent]) -> str:
 
 def _after_completion(plan: Plan, layout: LayoutConfig) -> Iterator[str]:
     target = plan.target
-    if target.kubernetes and (target.only or target.selection) and not plan.is_rollback:
-        yield (
-            "This plan covered only part of the cluster. Check what remains with "
-            f"`pawl plan --to {target.kubernetes}`."
-        )
+    if target.kubernetes and (target.only or target.selection):
+        yield "This plan covered only part of the cluster. Check what remains with `pawl status`."
     kubelets = {Minor.parse(version) for version in plan.source.versions.get("kubelet", ())}
     upgrades_nodes = bool(target.kubernetes) and (not target.only or "nodes" in target.only)
     if layout.kubelet == "packages" and upgrades_nodes:

@@ -50,6 +50,13 @@ class Indicator(msgspec.Struct, frozen=True, kw_only=True):
     is_measured: bool = True
     data_integrity: bool = False
     """Whether a failure means lost or inconsistent etcd data, which no operator can accept."""
+    is_required: bool = False
+    """Whether the run is not a success if the result is inconclusive."""
+
+    @property
+    def is_problem(self) -> bool:
+        """Return whether the indicator gives the run a nonzero exit code."""
+        return self.ok is False or (self.ok is None and self.is_required)
 
 
 def _indicator(name: str, value: str, target: str, ok: bool | None, description: str) -> Indicator:
@@ -85,6 +92,7 @@ def evaluate_indicators(
     """
     probes = {probe.name: probe for probe in measured.probes} if measured else {}
     indicators = [
+        *_own_failures(measured),
         _coverage(measured, unwatched),
         *_etcd((measured and measured.etcd) or EtcdStats(), etcd_rounds),
     ]
@@ -105,6 +113,12 @@ def evaluate_indicators(
             _indicator("changes not reverted", str(unreverted_changes), "0", ok, description)
         )
     return tuple(indicators)
+
+
+def _own_failures(measured: ProbeResults | None) -> Iterator[Indicator]:
+    for probe, why in sorted(measured.own_failures.items()) if measured else ():
+        figure = _indicator(f"probe {probe}", "", "measured", None, "")
+        yield replace(figure, description=f"{figure.description} ({why.rstrip('.')})")
 
 
 def _coverage(measured: ProbeResults | None, unwatched: Sequence[Interval]) -> Indicator:

@@ -25,6 +25,7 @@ from pawl.core.model.probe_records import (
     MemberSeen,
     MemberStatus,
     Note,
+    NotMeasured,
     OrphanedWrites,
     ReadBack,
     Record,
@@ -141,6 +142,8 @@ class ProbeResults(msgspec.Struct, frozen=True, kw_only=True):
     unreadable_lines: int = 0
     disconnections: tuple[Interval, ...] = ()
     """The parts of `gaps` in which the prober could not reach a cluster that kept working."""
+    own_failures: dict[str, str] = {}
+    """For each probe that had a problem of its own, such as an expired credential, the reason."""
 
 
 R = TypeVar("R", bound=Record)
@@ -201,6 +204,7 @@ class _RecordAggregator:
         self.failed = self.stalled = 0
         self.write_activity = ProbeActivity()
         self.delivered = self.missed = 0
+        self.own_failures: dict[str, str] = {}
         self.lag: float | None = None
 
     def add(self, record: AnyRecord) -> None:
@@ -220,6 +224,9 @@ class _RecordAggregator:
                 elif inside:
                     self.delivered += 1
                     self.lag = max(self.lag or 0.0, record.lag_ms)
+            case NotMeasured():
+                if inside and not self.is_announced(record.probe, record.at):
+                    self.own_failures.setdefault(record.probe, record.why)
             case _:
                 prober.by_type.setdefault(type(record), []).append(record)
 
@@ -321,6 +328,7 @@ def measure(
         control_buckets=control_latency.buckets(),
         cpu_share=_cpu_share(probers),
         notes=tuple(dict.fromkeys(f"{n.probe}: {n.text}" for p in probers for n in p.only(Note))),
+        own_failures=aggregator.own_failures,
         unreadable_lines=len(aggregator.within(Unreadable)),
     )
 
@@ -373,6 +381,8 @@ def _etcd(
     changes = within if before else within[1:]
     elections = sum(not aggregator.is_announced("etcd", at) for at, _, _ in changes)
     members = [m for m in aggregator.all(MemberSeen) if m.at <= end]
+    # A member that rejects the prober seems to stay down after its restart.
+    members = [m for m in members if f"member {m.host}" not in aggregator.own_failures]
     spans = down_intervals(members, start, end)
     last = {s.host: s.member_id for s in statuses}
     first = {s.host: s.member_id for s in reversed(statuses)}

@@ -32,9 +32,11 @@ from pawl.core.model.events import (
     StepStarted,
     Waiting,
     of_type,
+    recoveries,
 )
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.holder import describe_holder
+from pawl.core.model.outages import Recovery
 from pawl.core.model.plan import Plan
 from pawl.core.model.pod_network import TEST_EFFECT
 from pawl.core.model.probe_records import Interval
@@ -43,6 +45,7 @@ from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.verification import MetricEvaluation
 from pawl.core.model.verification import Outcome as PackOutcome
 from pawl.core.preflight.pool_sizes import shrunken_pools
+from pawl.core.report import end_state
 from pawl.core.report.applications import Downtime, RunOutages
 from pawl.core.report.disconnections import with_disconnections
 from pawl.core.report.drain_times import summarize_drains
@@ -148,6 +151,9 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     outcome_why: str
     resumed: int
     verdict: Verdict
+    recoveries: tuple[Recovery, ...] = ()
+    """The applications and components that were down when a rollback started."""
+    skipped_nodes: tuple[str, ...] = ()
     applications: tuple[Downtime, ...] = ()
     indicators: tuple[Indicator, ...]
     phases: tuple[PhaseRow, ...]
@@ -247,6 +253,13 @@ def build(
     opening = describe_outcome(plan, outcome, why, unplanned)
     if outcome == "done" and after:
         opening = " ".join([opening, *shrunken_pools(plan, after), *untested_nodes(run_events)])
+    packs, skipped = _packs(events), end_state.skipped_nodes(run_events, after)
+    if outcome == "done":
+        availability += end_state.remaining_problems(run_events, skipped, applications)
+    availability += end_state.failed_checks(packs)
+    were_down = recoveries(run_events)
+    recovery = end_state.recovery_indicator(were_down, started.at)
+    ended_as = ended.outcome if ended else ""
     return Report(
         cluster=plan.cluster,
         run=started.run,
@@ -258,9 +271,13 @@ def build(
         outcome=outcome,
         outcome_why=why,
         resumed=sum(isinstance(e, RunStarted) and e.resumed for e in events),
-        verdict=build_verdict(outcome, opening, figures, measured, failed, availability),
+        verdict=build_verdict(
+            outcome, opening, figures, measured, failed, availability, recovery, ended_as
+        ),
+        recoveries=tuple(were_down),
+        skipped_nodes=skipped,
         applications=applications,
-        indicators=(*availability, *figures),
+        indicators=(*filter(None, [recovery]), *availability, *figures),
         phases=_phases(plan, steps),
         steps=steps,
         approvals=tuple(
@@ -274,6 +291,7 @@ def build(
         inventory=compare(before, after),
         measured=measured,
         notes=(
+            *end_state.describe_recoveries(were_down, started.at)[end_state.MAX_NAMED :],
             *inventory_notes,
             *pod_network_notes(run_events),
             *filter(None, [summarize_drains(drains)]),
@@ -282,7 +300,7 @@ def build(
         ),
         drained=drains,
         metric_checks=gates,
-        packs=_packs(events),
+        packs=packs,
         incidents=tuple(unplanned),
         redundancy=redundancy(run_events, measured, lost_hosts, hosts),
         follow_ups=follow_ups(

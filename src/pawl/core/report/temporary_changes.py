@@ -8,7 +8,8 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from pawl.core.model.events import AnyEvent, EffectDone, EffectIntended, StepDone
+from pawl.core.model.events import AnyEvent, EffectDone, EffectIntended, StateObserved, StepDone
+from pawl.core.model.facts.cluster import ClusterState
 
 
 class TemporaryChangeRow(msgspec.Struct, frozen=True, kw_only=True):
@@ -62,6 +63,9 @@ def list_temporary_changes(events: Sequence[AnyEvent]) -> tuple[TemporaryChangeR
             for key, revert in list(unconfirmed.items()):
                 if revert.step == e.step:
                     mark_reverted(key, revert.effect, e.at)
+        if isinstance(e, StateObserved) and e.when == "after":
+            for key in [k for k, row in rows.items() if _has_ended(row, e.state)]:
+                mark_reverted(key, "observed at the final verification", e.at)
         if not isinstance(e, EffectIntended | EffectDone):
             continue
         target = e.target.split(" ")[0]
@@ -78,6 +82,20 @@ def list_temporary_changes(events: Sequence[AnyEvent]) -> tuple[TemporaryChangeR
                 unconfirmed[key] = e
     remaining = [r for r in rows.values() if r.kind not in SELF_REVERTING_EFFECTS]
     return tuple(sorted([*reverted, *remaining], key=lambda r: r.at))
+
+
+def _has_ended(change: TemporaryChangeRow, state: ClusterState) -> bool:
+    """Return whether the cluster shows that a change was reverted without a journal entry, for
+    example by an operator, a reboot or the deletion of the node."""
+    if change.kind == "stop":
+        host, _, component = change.target.partition("/")
+        return state.host(host) is None or state.installed(host, component).up
+    if change.kind == "drain-balancer" and state.balancer:
+        return all(b.admin == "ready" for b in state.balancer if change.target in (b.host, b.name))
+    if "delete-node" in REVERTING_EFFECTS[change.kind] and state.nodes:
+        node = state.node(change.target)
+        return node is None or (change.kind == "cordon" and not node.unschedulable)
+    return False
 
 
 def _covers_target(changed: str, reverted: str) -> bool:

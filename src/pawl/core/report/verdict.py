@@ -9,7 +9,7 @@ from typing import Literal
 import msgspec
 
 from pawl.core.model.durations import format_duration
-from pawl.core.model.events import AnyEvent, CoverageChanged, of_type
+from pawl.core.model.events import AnyEvent, CoverageChanged, of_type, recoveries
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.probe_records import Interval
@@ -22,18 +22,34 @@ from pawl.core.report.redundancy import API_SERVER
 from pawl.core.report.tracks import versions_after
 
 Outcome = Literal["done", "failed", "not finished", "waiting"]
+Result = Literal["done", "problems", "incomplete", "paused", "aborted", "failed"]
 MAX_REASON_LENGTH = 200
 """The number of characters of a run's error that the verdict includes."""
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
-    """The overall result of a run, with the indicators that passed, failed or were inconclusive."""
+    """The overall result of a run, with the indicators that passed, failed or were inconclusive.
 
+    Attributes:
+        result: The result that determines the exit code of every command. It is "incomplete" if the
+            run has not ended, or if pawl could not verify the cluster afterward. A gap in the
+            prober's measurements does not change it.
+        ok: Whether the run met every target, or None if that is not known.
+    """
+
+    result: Result
     ok: bool | None
     summary: str
     passed: tuple[str, ...]
     failed: tuple[str, ...]
     unmeasured: tuple[str, ...]
+
+
+def describe_kind(plan: Plan) -> str:
+    """Return "upgrade", "rollback" or "maintenance", for use in a message."""
+    if plan.is_rollback:
+        return "rollback"
+    return "upgrade" if plan.releases else "maintenance"
 
 
 def describe_goal(plan: Plan) -> str:
@@ -42,7 +58,7 @@ def describe_goal(plan: Plan) -> str:
     products = (("Kubernetes", t.kubernetes), ("etcd", t.etcd))
     goal = " and ".join(f"{name} {version}" for name, version in products if version)
     if not goal:
-        return f"{'rollback' if plan.is_rollback else 'maintenance'} ({describe_target(plan)})"
+        return f"{describe_kind(plan)} ({describe_target(plan)})"
     if not plan.is_rollback:
         scope = [*t.only, *t.selection]
         return f"{goal} (only {', '.join(scope)})" if scope else goal
@@ -62,9 +78,8 @@ def describe_outcome(plan: Plan, outcome: Outcome, why: str, unplanned: Sequence
         why = shorten(why, MAX_REASON_LENGTH, placeholder=" [see the incidents]")
     match outcome:
         case "done":
-            kind = "upgrade" if plan.releases else "maintenance"
             detail = f"with {summary(unplanned)}" if unplanned else "without incidents"
-            return f"The {'rollback' if plan.is_rollback else kind} completed {detail}."
+            return f"The {describe_kind(plan)} completed {detail}."
         case "waiting":
             ending = f"The run is waiting ({why.rstrip('.') or 'paused'})."
         case "not finished":
@@ -119,6 +134,7 @@ def availability_indicator(
         ok, description = True, f"Announced downtime: {total_downtime(announced)}"
     else:
         kind = "unexpected" if any(row.at is not None for row in rows) else "application"
+        kind = "other" if recoveries(events) else kind
         ok, description = True, f"No {kind} downtime was observed"
     return Indicator(
         name="unannounced outages",
@@ -159,6 +175,8 @@ def build_verdict(
     measured: ProbeResults | None,
     metric_failure: str = "",
     availability: Sequence[Indicator] = (),
+    recovery: Indicator | None = None,
+    ended_as: str = "",
 ) -> Verdict:
     """Return the overall verdict for a run.
 
@@ -169,9 +187,14 @@ def build_verdict(
         measured: The prober's results, or None if it did not run.
         metric_failure: The failure that a metric check reported, or "". The upgrade may not have
             caused it, but it makes the verdict inconclusive.
-        availability: The result of `availability_indicator`, if the cluster has applications.
+        availability: The indicators that each add a sentence to the summary.
+        recovery: Whether a rollback has helped. The summary starts with it.
+        ended_as: The outcome of the run's last `RunEnded` event.
     """
     sentences = [opening, *(f"{f.description}." for f in availability)]
+    if recovery is not None:
+        sentences.insert(0, f"{recovery.description}.")
+        availability = [recovery, *availability]
     ordered = sorted(figures, key=lambda f: not f.data_integrity)
     if worst := [f.description for f in ordered if f.ok is False]:
         sentences.append(f"Targets were missed: {worst[0]}{_more(worst)}.")
@@ -192,8 +215,22 @@ def build_verdict(
         good = False
     elif outcome != "done" or missing or measured is None or metric_failure:
         good = None
+    result: Result = "done"
+    if outcome == "failed":
+        result = "aborted" if ended_as == "aborted" else "failed"
+    elif outcome == "waiting" and ended_as != "interrupted":
+        result = "paused"
+    elif outcome == "done" and missed:
+        result = "problems"
+    elif outcome != "done" or any(f.is_problem for f in availability):
+        result = "incomplete"
     return Verdict(
-        ok=good, summary=" ".join(sentences), passed=passed, failed=missed, unmeasured=missing
+        result=result,
+        ok=good,
+        summary=" ".join(sentences),
+        passed=passed,
+        failed=missed,
+        unmeasured=missing,
     )
 
 

@@ -10,9 +10,12 @@ from pawl.core.decision.cluster_status import accept_command
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.events import RegressionsFound
 from pawl.core.model.outages import Regression
+from pawl.core.model.plural import abbreviate
 from pawl.core.model.run_state import APPLICATION_HEALTH
 
 POLL_SECONDS = 1.0
+RECOVERY_SECONDS = 360.0
+"""The longest wait for a repaired application: the maximum CrashLoopBackOff, plus a minute."""
 MAX_DESCRIBED = 10
 """The number of regressions that a pause describes. The journal lists all of them."""
 
@@ -49,6 +52,24 @@ async def wait_for_applications(ctx: Context, *, outages_only: bool = False) -> 
         await ctx.sleep(POLL_SECONDS)
         has_waited = True
     return has_waited
+
+
+async def wait_for_recovery(ctx: Context) -> bool:
+    """Give the applications that are down time to recover, so that the verdict is not premature.
+
+    This never pauses or fails the run. Returns whether there was a wait.
+    """
+
+    async def blocker() -> str | None:
+        ctx.safe_point()
+        down = ctx.applications.unrecovered()
+        return f"all changes are complete; waiting for {abbreviate(down)}." if down else None
+
+    if not ctx.applications.unrecovered():
+        return False
+    seconds = min(RECOVERY_SECONDS, ctx.ports.config.policy.recovery_timeout)
+    await ctx.poll(blocker, seconds, POLL_SECONDS)
+    return True
 
 
 def pause_for(

@@ -48,7 +48,11 @@ from pawl.core.preflight.drift import is_about_host
 from pawl.core.preflight.pool_sizes import missing_machines_blocker, shrunken_pools
 from pawl.core.preflight.root_causes import root_causes
 from pawl.core.steps import binaries, cleanup, cordons, etcd_health, startup
-from pawl.core.steps.applications import regression_blocker, wait_for_applications
+from pawl.core.steps.applications import (
+    regression_blocker,
+    wait_for_applications,
+    wait_for_recovery,
+)
 from pawl.core.steps.backup import refresh_snapshot
 from pawl.core.steps.executors import performs
 from pawl.core.steps.groups.replacement import settle_replacements
@@ -405,7 +409,7 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
     if reason := await ctx.poll(blocker, TRANSIENT_SECONDS, CHECK_INTERVAL_SECONDS):
         raise StepFailed(reason)
     await _require_machines(ctx)
-    if await wait_for_applications(ctx):
+    if await wait_for_applications(ctx) or await wait_for_recovery(ctx):
         await ctx.observe_all()
     await etcd_health.compare_hashes(ctx, only_ready=True)
     network_note = await verify_reverted_network(ctx)

@@ -12,10 +12,10 @@ from pawl.core.model import probe_records as ev
 from pawl.core.model.actions import MaintainNode, Preflight
 from pawl.core.model.actions.maintenance import Maintenance
 from pawl.core.model.downtime import AnnouncedDowntime
-from pawl.core.model.outages import Coverage, Outage
+from pawl.core.model.outages import API, Coverage, Outage, Recovery
 from pawl.core.model.plan import Plan, Source, Step, Target
 from pawl.core.report import html, markdown
-from pawl.core.report.applications import API, RunOutages
+from pawl.core.report.applications import RunOutages
 from pawl.core.report.measured import measure
 from pawl.core.report.report import Report, build
 
@@ -41,11 +41,14 @@ PLAN = Plan(
 
 
 def report(
-    *records: Outage | Coverage, probed: Sequence[ev.AnyRecord] = (), plan: Plan = PLAN
+    *records: Outage | Coverage | Recovery, probed: Sequence[ev.AnyRecord] = (), plan: Plan = PLAN
 ) -> Report:
     """Return the report of a run whose three steps start at 100, 200 and 300 seconds."""
     events: list[e.AnyEvent] = [e.RunStarted(at=100.0, run="r", plan="p", operator="ada")]
     for record in (Coverage(since=100.0), *records):
+        if isinstance(record, Recovery):
+            events.append(e.RecoveryChanged(at=100.0, run="r", recovery=record))
+            continue
         events.append(
             e.OutageChanged(at=100.0, run="r", outage=record)
             if isinstance(record, Outage)
@@ -206,3 +209,26 @@ def test_report_prints_the_kubespray_inventory_as_code() -> None:
     assert "--become cluster.yml" in text
     assert "<pre>etcd_version: 3.6.14" in html.render(result)
     assert "&lt;i&gt;</pre>" in html.render(result)
+
+
+@pytest.mark.parametrize(("subject", "probe"), [(API, "api new"), ("service web", "service web")])
+def test_outage_that_a_rollback_repairs_is_not_its_fault(subject: str, probe: str) -> None:
+    recovery = Recovery(subject=subject, before_upgrade="healthy", status="recovered", at=145.0)
+    plan = replace(PLAN, api_downtime={})
+    repaired = report(recovery, probed=[*requests(probe, range(100, 145))], plan=plan).verdict
+    assert repaired.summary.startswith(f"{subject} recovered after 45 s.")
+    assert repaired.result == "done"
+    later = report(recovery, probed=[*requests(probe, range(220, 245))], plan=plan).verdict
+    assert later.result == "problems"
+
+
+def test_expected_outage_that_never_ends_is_a_problem() -> None:
+    outage = Outage(subject=STORE, started=390.0, expected="its own rollout")
+    assert report(outage).verdict.result == "problems"
+    assert report(replace(outage, ended=395.0)).verdict.result == "done"
+
+
+def test_unreadable_applications_matter_for_the_exit_code_only_at_the_end() -> None:
+    unreadable = Coverage(since=250.0, error="forbidden")
+    assert report(unreadable).verdict.result == "incomplete"
+    assert report(unreadable, Coverage(since=350.0)).verdict.result == "done"

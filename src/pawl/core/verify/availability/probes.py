@@ -6,10 +6,11 @@ from collections import Counter
 from collections.abc import Iterable
 
 from pawl.core.model.errors import PawlError
-from pawl.core.model.probe_records import AnyRecord, EtcdWrite, Request, Stopped, parse
+from pawl.core.model.outages import API
+from pawl.core.model.probe_records import AnyRecord, EtcdWrite, NotMeasured, Request, Stopped, parse
 from pawl.core.model.settings.probes import ProbesConfig
 from pawl.core.ports.prober import Prober
-from pawl.core.report.applications import API, API_PROBES
+from pawl.core.report.applications import API_PROBES
 from pawl.core.verify.availability.applications import Availability
 
 PREFIX = "service "
@@ -18,6 +19,7 @@ ETCD, PROBER = "etcd", "the prober"
 NOT_MEASURED = Availability(desired=1, healthy=1)
 """A state that is no regression, and neither creates nor removes a baseline."""
 HEALTHY = Availability(desired=1, healthy=1, stable=1)
+NO_RESULTS = Availability(desired=1, has_failed=True, problem="has no recent probe results")
 WINDOW_SECONDS, MIN_REQUESTS = 10.0, 10
 """The results of this many seconds are evaluated, or of this many requests if that takes longer."""
 MAX_FAILURE_RATIO = 0.05
@@ -51,7 +53,7 @@ class ProbeHealth:
         self.has_stopped = self._has_run and not is_running
         if self._prober is None or not self._has_run:
             return {}
-        records = _tail(self._prober)
+        records = list(_tail(self._prober))
         if not is_running:
             problem = "has exited unexpectedly. `pawl run` starts it again"
             crashed = Availability(desired=1, has_failed=True, problem=problem)
@@ -63,6 +65,10 @@ class ProbeHealth:
                 sent[name] += 1
                 failed[name] += not r.ok
         states = {name: _availability(sent[name], failed[name]) for name in self._windows}
+        for gap in (r for r in records if isinstance(r, NotMeasured)):
+            name = API if gap.probe in API_PROBES else gap.probe
+            if states.get(name) == NO_RESULTS and gap.at >= unix_time - self._windows[name]:
+                states[name] = NOT_MEASURED
         unmeasured = (API, ETCD) if is_api_outage_announced else () if sent[ETCD] else (ETCD,)
         return states | dict.fromkeys(unmeasured, NOT_MEASURED) | {PROBER: HEALTHY}
 
@@ -70,8 +76,9 @@ class ProbeHealth:
 def _availability(sent: int, failed: int) -> Availability:
     if failed < sent and failed <= max(1, MAX_FAILURE_RATIO * sent):
         return HEALTHY
-    problem = "is failing the prober's requests" if sent else "has no recent probe results"
-    return Availability(desired=1, has_failed=True, problem=problem)
+    if not sent:
+        return NO_RESULTS
+    return Availability(desired=1, has_failed=True, problem="is failing the prober's requests")
 
 
 def _tail(prober: Prober) -> Iterable[AnyRecord]:

@@ -19,8 +19,9 @@ from functools import partial
 import msgspec
 
 from pawl.core.model.json_input import decode_json
-from pawl.core.model.probe_records import Note, WatchOpened, WatchSeen
+from pawl.core.model.probe_records import NotMeasured, WatchOpened, WatchSeen
 from pawl.core.verify.prober.apiclient import ApiClient, Pool, RequestOutcome
+from pawl.core.verify.prober.own_failures import Denials, describe_failure, is_rejected_by_admission
 from pawl.core.verify.prober.pacing import every
 from pawl.core.verify.prober.sink import Sink
 from pawl.core.verify.prober.throttle import POLL_SECONDS, Throttle
@@ -38,6 +39,8 @@ MADE_BY = "pawl.dev/made-by"
 """Label that marks a namespace as created by a prober, and therefore safe to delete."""
 WATCH_DEADLINE = 10.0
 """Seconds after which a write that has not appeared on the watch counts as a missed event."""
+RETRY_SECONDS = 1.0
+"""Seconds between attempts to prepare a namespace that rejects writes."""
 MERGE = {"content-type": "application/merge-patch+json"}
 JSON = {"content-type": "application/json"}
 
@@ -75,11 +78,15 @@ def config_map(name: str, value: str) -> bytes:
 
 
 class ProbeNamespace:
-    """Creates the probe namespace whenever writes start, because another prober can delete it."""
+    """Creates the probe namespace whenever writes start, because another prober can delete it.
 
-    def __init__(self, client: ApiClient, sink: Sink, throttle: Throttle) -> None:
-        self._client, self._sink, self._throttle = client, sink, throttle
+    `problem` is the reason why the namespace accepts no writes, or "". The probes then only read.
+    """
+
+    def __init__(self, client: ApiClient, throttle: Throttle) -> None:
+        self._client, self._throttle = client, throttle
         self._is_prepared = False
+        self.problem = ""
 
     @property
     def may_write(self) -> bool:
@@ -88,25 +95,32 @@ class ProbeNamespace:
     async def run(self) -> None:
         while True:
             if not self._throttle.may_write:
-                self._is_prepared = False
+                self._is_prepared, self.problem = False, ""
             elif not self._is_prepared:
                 await self._prepare()
-                self._is_prepared = True
-            await asyncio.sleep(POLL_SECONDS)
+            await asyncio.sleep(RETRY_SECONDS if self.problem else POLL_SECONDS)
+
+    def suspend(self, problem: str) -> None:
+        """Stop the writes until the namespace accepts them again."""
+        self._is_prepared, self.problem = False, problem
+
+    async def try_write(self) -> RequestOutcome:
+        """Send a dry run of a write."""
+        trial = HttpRequest("POST", f"{CONFIGMAPS}?dryRun=All", config_map("trial", ""), JSON)
+        return await self._client.request("create", trial, (201, 409))
 
     async def _prepare(self) -> None:
-        """Create the namespace, and retry while an old one is terminating."""
+        """Create the namespace, and check that it accepts writes."""
         metadata = {"name": NAMESPACE, "labels": {MADE_BY: "probe"}}
         body = {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}
         create = HttpRequest("POST", "/api/v1/namespaces", msgspec.json.encode(body), JSON)
-        trial = HttpRequest("POST", f"{CONFIGMAPS}?dryRun=All", config_map("trial", ""), JSON)
-        for _ in range(30):
-            await self._client.request("create namespace", create, (201, 409))
-            if (await self._client.request("create", trial, (201, 409))).record.ok:
-                return
-            await asyncio.sleep(0.5)
-        text = f"could not set up the namespace {NAMESPACE}; the API probes will fail"
-        self._sink.write(Note(at=time.time(), probe="api", text=text))
+        created = await self._client.request("create namespace", create, (201, 409))
+        trial = await self.try_write()
+        if trial.record.ok:
+            self._is_prepared, self.problem = True, ""
+        else:
+            cause = created if trial.record.status == 404 and not created.record.ok else trial
+            self.suspend(describe_failure(cause.record, cause.answer))
 
 
 async def remove_namespace(client: ApiClient) -> RequestOutcome:
@@ -140,6 +154,8 @@ class WatchTracker:
 
     def __init__(self, sink: Sink, owner: str = "") -> None:
         self.owner = owner
+        self.is_denied = False
+        """Whether the prober's credentials currently do not permit the watch."""
         self._last_foreign_write = float("-inf")
         self._sink = sink
         self._pending: dict[tuple[str, str], float] = {}
@@ -180,7 +196,12 @@ class WatchTracker:
         now = time.monotonic()
         late = [key for key, since in self._pending.items() if now - since > timeout_seconds]
         for key in late:
-            self._emit(*key, self._pending.pop(key), missed=True)
+            since = self._pending.pop(key)
+            if self.is_denied:
+                why = "the API server denied the prober's watch"
+                self._sink.write(NotMeasured(at=time.time(), probe="watch", why=why))
+            else:
+                self._emit(*key, since, missed=True)
         for key in [k for k, at in self._early_events.items() if now - at > 60]:
             del self._early_events[key]
 
@@ -241,6 +262,7 @@ class ApiProbe:
         self, name: str, client: ApiClient, sink: Sink, ledger: WatchTracker, space: ProbeNamespace
     ) -> None:
         self._client, self._sink, self._ledger, self._namespace = client, sink, ledger, space
+        self._probe, self._denials = f"api {name}", Denials()
         self._reads = itertools.cycle((("get", GET), ("list", LIST)))
         self._is_write = itertools.cycle((False, True))
         self._free = deque(_Writer(f"{ledger.owner}-{name}-{n}") for n in range(WRITERS))
@@ -255,18 +277,36 @@ class ApiProbe:
         if not self._namespace.may_write:
             for writer in self._free:  # the namespace may be deleted before writes resume
                 writer.position -= writer.position % 3
+            if next(self._is_write) and self._namespace.problem:
+                self._record_skipped_write()
         elif next(self._is_write) and self._free:
             writer = self._free.popleft()
             try:
                 return await self._write(writer)
             finally:
                 self._free.append(writer)
-        return self._sink.write((await self._client.request(*next(self._reads))).record)
+        return self._record(await self._client.request(*next(self._reads)))
+
+    def _record(self, outcome: RequestOutcome) -> None:
+        for record in self._denials.records(outcome.record, outcome.credential):
+            self._sink.write(record)
+
+    def _record_skipped_write(self) -> None:
+        why = f"the prober cannot write to the namespace {NAMESPACE}: {self._namespace.problem}"
+        self._sink.write(NotMeasured(at=time.time(), probe=self._probe, why=why))
 
     async def _write(self, writer: _Writer) -> None:
         op, request, expect = writer.request()
         outcome = await self._client.request(op, request, expect)
-        self._sink.write(outcome.record)
+        # A missing object is a lost write, unless it was deleted with its namespace.
+        is_missing = outcome.record.status == 404 and not is_rejected_by_admission(outcome.answer)
+        cause = await self._namespace.try_write() if is_missing else outcome
+        if is_rejected_by_admission(cause.answer):
+            self._namespace.suspend(describe_failure(cause.record, cause.answer))
+            self._record_skipped_write()
+            writer.abandon_object()
+            return
+        self._record(outcome)
         if not outcome.record.ok or outcome.answer is None:
             writer.abandon_object()
             return
@@ -322,6 +362,7 @@ class Watch:
         outcome = await self._client.request(
             "watch list", HttpRequest("GET", f"{CONFIGMAPS}?limit=1")
         )
+        self._ledger.is_denied = outcome.record.status in (401, 403)
         if outcome.answer is None or not outcome.record.ok:
             return False
         self._version = decode_json(outcome.answer.body, _Object).metadata.resourceVersion
@@ -342,6 +383,7 @@ class Watch:
         buffer = bytearray()
         async for part in connection.stream(request):
             if isinstance(part, HttpResponse):
+                self._ledger.is_denied = part.status in (401, 403)
                 if part.status == 410:
                     self._version = ""
                     return "410: the resourceVersion is too old"

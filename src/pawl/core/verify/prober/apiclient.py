@@ -11,7 +11,7 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 
 from pawl.core.model.probe_records import Request
 from pawl.core.verify.prober.access import ApiAccess
@@ -35,6 +35,7 @@ class RequestOutcome:
 
     record: Request
     answer: HttpResponse | None
+    credential: object = field(default=None, repr=False)
 
 
 class Pool:
@@ -111,7 +112,7 @@ class ApiClient:
                 break
             if not access.login.reject(credential):
                 break
-        return outcome
+        return replace(outcome, credential=credential)
 
     async def _measure(
         self, op: str, request: HttpRequest, expect: tuple[int, ...]

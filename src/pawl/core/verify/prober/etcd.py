@@ -26,12 +26,14 @@ from pawl.core.model.probe_records import (
     MemberSeen,
     MemberStatus,
     Note,
+    NotMeasured,
 )
 from pawl.core.verify.prober.etcdclient import (
     PREFIX,
     Gateway,
     b64,
 )
+from pawl.core.verify.prober.own_failures import is_local_failure
 from pawl.core.verify.prober.sink import Sink
 from pawl.core.verify.prober.throttle import Throttle
 from pawl.core.verify.prober.transport import AttemptFailed
@@ -85,7 +87,13 @@ class MemberWatch:
             status = await self._gateway.call("/v3/maintenance/status", {}, STATUS_DEADLINE)
         except (AttemptFailed, TimeoutError) as failure:
             self._gateway.close()
-            self._record_availability(False, sent, str(failure) or "no response within 2 s")
+            if is_local_failure(str(failure)):
+                self._up = None
+                self._sink.write(
+                    NotMeasured(at=sent, probe=f"member {self._host}", why=str(failure))
+                )
+            else:
+                self._record_availability(False, sent, str(failure) or "no response within 2 s")
             self._throttle.record_quota_usage(self._host, None)
             return
         header = status.get("header", {})

@@ -21,6 +21,7 @@ from typing import Any
 from pawl.core.model.probe_records import EtcdWrite, Note, OrphanedWrites, ReadBack
 from pawl.core.model.settings.probes import MAX_ETCD_KEYS
 from pawl.core.verify.prober.etcdclient import PREFIX, Gateway, GatewayError, b64, unb64
+from pawl.core.verify.prober.own_failures import is_local_failure
 from pawl.core.verify.prober.pacing import every
 from pawl.core.verify.prober.sink import Sink
 from pawl.core.verify.prober.throttle import POLL_SECONDS, Throttle
@@ -93,6 +94,7 @@ class Writer:
         """Write the key, retrying until the deadline, and return the result."""
         started_at, started, lost_before = time.time(), time.monotonic(), self.lost
         rules: list[str] = []
+        local_errors: dict[str, str] = {}
         tries, error, gateway = 0, "deadline passed", self._endpoints[0]
         while (left := started + self._deadline - time.monotonic()) > 0:
             gateway = self._endpoints[0]
@@ -110,11 +112,17 @@ class Writer:
                 rules.append(f"next-endpoint after {type(failure).__name__}")
                 if isinstance(failure, GatewayError) and failure.status == HTTPStatus.NOT_FOUND:
                     self._lease = ""  # a restore has removed it
+                if is_local_failure(error):
+                    local_errors[gateway.endpoint] = error
             gateway.close()
             self._endpoints.rotate(-1)
+            if len(local_errors) == len(self._endpoints):
+                break  # Every member rejects the prober, so a retry cannot help.
             if tries % len(self._endpoints) == 0:
                 is_long = self._since_write.seconds > LONG_OUTAGE_SECONDS
                 await asyncio.sleep(SLOW_RETRY_SECONDS if is_long else RETRY_SECONDS)
+        if error:  # The deadline or a stopped member must not hide that the prober was rejected.
+            error = next(iter(local_errors.values()), error)
         return EtcdWrite(
             at=round(started_at, 4),
             writer=self._number,

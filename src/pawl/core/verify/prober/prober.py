@@ -32,6 +32,7 @@ from pawl.core.verify.prober.apiclient import ApiClient, Pool
 from pawl.core.verify.prober.control import ControlProbe
 from pawl.core.verify.prober.etcd_writes import WriteProbe
 from pawl.core.verify.prober.etcdclient import Gateway
+from pawl.core.verify.prober.own_failures import Denials
 from pawl.core.verify.prober.pacing import every, restart_on_error
 from pawl.core.verify.prober.sink import Sink
 from pawl.core.verify.prober.takeover import wait_for_takeover
@@ -129,7 +130,7 @@ class Prober:
         fresh = ApiClient(new_pool, "api new", fresh=True, deadline=self._deadline)
         reused = ApiClient(reused_pool, "api reused", fresh=False, deadline=self._deadline)
         helper = ApiClient(helper_pool, "api prober", fresh=False, deadline=self._deadline)
-        namespace = api.ProbeNamespace(helper, self._sink, self._throttle)
+        namespace = api.ProbeNamespace(helper, self._throttle)
         ledger = api.WatchTracker(self._sink, self._name)
         watch = api.Watch(reused_pool, self._sink, ledger, helper)
         nodes = services.NodeList(helper)
@@ -180,9 +181,12 @@ class Prober:
         """Read from `api.endpoint` without failover, as kubectl does."""
         pool = Pool(self._pools[0].access)
         client = ApiClient(pool, ENDPOINT_PROBE, fresh=True, deadline=self._deadline)
+        denials = Denials()
 
         async def send() -> None:
-            self._sink.write((await client.request("get", api.GET)).record)
+            outcome = await client.request("get", api.GET)
+            for record in denials.records(outcome.record, outcome.credential):
+                self._sink.write(record)
 
         await every(partial(self._throttle.interval, self._config.probes.api_per_second), send)
 

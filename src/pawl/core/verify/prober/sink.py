@@ -18,6 +18,7 @@ from threading import Lock
 import msgspec
 
 from pawl.core.model.probe_records import AnyRecord, EtcdWrite, Request
+from pawl.core.verify.prober.own_failures import without_local_failure
 
 MAX_FILE_BYTES = 4 << 30
 """Maximum size of a probe file, in bytes."""
@@ -51,7 +52,7 @@ class Sink:
         """Queue a probe record for the next `flush`."""
         if isinstance(record, Request | EtcdWrite) and record.ok:
             self._last_success = time.monotonic()
-        self._lines.append(msgspec.json.encode(record) + b"\n")
+        self._lines.append(msgspec.json.encode(without_local_failure(record)) + b"\n")
 
     def flush(self) -> None:
         """Write the queued records to disk. This blocks, so call it from a worker thread."""
