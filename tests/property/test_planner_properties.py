@@ -33,9 +33,10 @@ from pawl.core.model.plan import Plan, Target, decode, encode
 from pawl.core.model.replay import fold
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
-from pawl.core.model.version import Version
+from pawl.core.model.version import Minor, Version
 from pawl.core.planning.planner import plan
 from pawl.core.preflight import invariants
+from pawl.core.preflight.canary import canary_host
 from support.cluster_states import cluster, config
 from support.groups import ALL_ROLES, SKEW_WAIVER, in_groups
 
@@ -162,20 +163,22 @@ def half_upgraded(draw: st.DrawFn) -> ClusterState:
 def test_partially_upgraded_cluster_is_fully_upgraded_or_rejected(
     state: ClusterState, strategy: Literal["in-place", "replace"]
 ) -> None:
-    """No component stays below the target, and no point of no return skips its approval."""
+    """Every component reaches the target, and no point of no return skips its approval."""
     target = Target(kubernetes="1.37.2", etcd="3.6.14")
     state = in_groups(state, "worker") if strategy == "replace" else state
     the_plan = plan_or_discard(state, target, config(state, policy=POLICY))
     end = apply_steps(state, the_plan)
-    assert all(Version.parse(m.version or "") >= Version(3, 6, 14) for m in end.members)
+    assert all(Version.parse(m.version or "") == Version(3, 6, 14) for m in end.members)
     runs = [a.version for a in end.api_servers] + [c.version for c in end.controllers]
     runs += [v for n in end.nodes for v in (n.kubelet, n.kube_proxy)]
-    assert all(Version.parse(v or "") >= Version(1, 37, 2) for v in runs), runs
+    assert all(Version.parse(v or "") == Version(1, 37, 2) for v in runs), runs
     gates = {s.action.approval for s in the_plan.steps if isinstance(s.action, PointOfNoReturn)}
     crossed = {"etcd-last-member": any(m.version == "3.5.33" for m in state.members)}
     crossed["control-plane-finalize"] = all(
         (a.version or "").startswith("1.36") for a in state.api_servers
     )
+    if canary_host(state, Minor(1, 37)) and len(state.api_servers) > 1:
+        crossed["control-plane-finalize"] = True
     assert gates == {name for name, is_crossed in crossed.items() if is_crossed}
 
 

@@ -251,7 +251,7 @@ async def test_transient_fault_does_not_fail_the_final_verification() -> None:
 
 
 @virtual
-async def test_final_verification_reports_incomplete_steps() -> None:
+async def test_final_verification_reports_an_unready_api_server() -> None:
     cluster = fast_cluster()
     plan = build_plan(cluster, CONTROL_PLANE)
 
@@ -260,8 +260,7 @@ async def test_final_verification_reports_incomplete_steps() -> None:
 
     result = await run_plan(cluster, plan, listener=OnStepStart("verify", make_unready))
     assert result.outcome == "failed"
-    assert "these steps are incomplete: " in result.why
-    assert "/cp-2" in result.why
+    assert "kube-apiserver on cp-2 has the planned version, but is not in service" in result.why
     cluster.world.unready.clear()
     resume(cluster)
     assert (await run_plan(cluster, plan)).outcome == "done"

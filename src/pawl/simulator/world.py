@@ -103,6 +103,9 @@ class World:
     """The number of writes to the Lease, which is used as its resource version."""
     changes: list[Change] = field(default_factory=list)
     violations: list[str] = field(default_factory=list)
+    unapproved: set[Minor] = field(default_factory=set)
+    """The Kubernetes and etcd minor versions whose point of no return has not been approved. It is
+    a violation if an API server serves one, or if all etcd members run one."""
     excused: set[str] = field(default_factory=set)
     """The machines that a test has broken on purpose. The simulator does not count their downtime
     as a safety violation by pawl."""
@@ -486,10 +489,22 @@ class World:
         for found in (
             *self.etcd.violations(),
             *self._control_plane_broken(),
+            *self._unapproved_versions(),
             *self.pods.violations(),
         ):
             if found not in self.violations:
                 self.violations.append(found)
+
+    def _unapproved_versions(self) -> list[str]:
+        if not self.unapproved:
+            return []
+        in_use = {self.etcd.cluster}
+        if self.etcd.members and len(self.etcd.up()) == len(self.etcd.members):
+            in_use.add(min(Minor.parse(self.etcd.version(h)) for h in self.etcd.members))
+        for name, host in self.hosts.items():
+            if self.runs(name, "kube-apiserver"):
+                in_use.add(Minor.parse(self.emulates(name) or host.units["kube-apiserver"].version))
+        return [f"{minor} is in use before its approval" for minor in in_use & self.unapproved]
 
     def _control_plane_broken(self) -> list[str]:
         broken = []

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import functools
 import re
-from collections.abc import Iterable
 from dataclasses import dataclass
 
 _N = r"([0-9]{1,9})"
@@ -124,16 +123,6 @@ def minor_of(version: str) -> Minor | None:
         return Minor.parse(version)
     except ValueError:
         return None
-
-
-def keeps_newer_patch(version: Version, target: Version, all_versions: Iterable[Version]) -> bool:
-    """Return whether a kubelet with a newer patch release than `target` should be left unchanged.
-
-    This is the case if other kubelets are older than `target`: the plan is then an upgrade, and
-    this node was created from a newer image.
-    """
-    newer = version > target and version.minor_line == target.minor_line
-    return newer and any(other < target for other in all_versions)
 
 
 def has_reached(version: str | None, source: str, target: str) -> bool | None:

@@ -151,7 +151,10 @@ def roll_back_kubeadm_add_ons(draft: Draft, release: Version) -> None:
         if not (found and running) or found.externally_managed or workload in configured:
             continue
         if workload == KUBE_PROXY:
-            version = str(release) if Version.parse(running) > release else running
+            current = Version.parse(running)
+            # Outside a rollback, kubeadm raises an earlier patch release.
+            if current > release or (draft.is_rollback and draft.target.reverts_node(current)):
+                version = str(release)
         elif recorded or serves_newer(state, release.minor_line):
             version = coredns.previous_version(running, release, recorded)
         if version == running:

@@ -8,8 +8,11 @@ takes it. If the approval is delayed, `steps.backup.refresh_snapshot` takes a ne
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from pawl.core.model.actions import BackupEtcd, PointOfNoReturn
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.version import Version
 from pawl.core.planning.draft import Draft
 
 
@@ -42,13 +45,19 @@ def _snapshot_host(state: ClusterState, prefer: str) -> str:
 
 
 def add_point_of_no_return(
-    draft: Draft, base: str, action: PointOfNoReturn, note: str = "", prefer: str = ""
+    draft: Draft,
+    base: str,
+    releases: Iterable[Version],
+    action: PointOfNoReturn,
+    note: str = "",
+    prefer: str = "",
 ) -> None:
     """Add two steps to the plan: an etcd snapshot, followed by a point of no return.
 
     Args:
         draft: The plan to extend.
         base: The prefix of the step IDs.
+        releases: The Kubernetes and etcd releases whose minor versions the approval covers.
         action: The point of no return.
         note: Text to append to the step's description.
         prefer: The preferred host to take the snapshot from.
@@ -61,5 +70,6 @@ def add_point_of_no_return(
             "Takes another etcd snapshot, so that all writes up to this point can be restored.",
             prefer,
         )
+    draft.approved.update(release.minor_line for release in releases)
     why = f"{action.consequence} {note}".rstrip()
     draft.add(f"{base}/point-of-no-return", action, why=why, approval=action.approval)

@@ -52,7 +52,7 @@ from pawl.core.planning.kubeadm import plan_kubeadm_config
 from pawl.core.planning.nodes import stage_nodes_early
 from pawl.core.preflight import canary, interrupted, renewal, skew
 from pawl.core.preflight.rollback_limits import downgrade_blocker, serves_newer
-from pawl.core.preflight.versions import mixed_direction_blocker, version_of
+from pawl.core.preflight.versions import version_of
 
 
 def plan_control_plane(draft: Draft, target: Version) -> None:
@@ -65,9 +65,6 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
             "reports first.",
             "P002",
         )
-        return
-    if problem := mixed_direction_blocker("API servers", versions, target):
-        draft.refuse(problem)
         return
     if serves_newer(draft.state, target.minor_line):
         # An outdated job that requests an old version must not downgrade the cluster.
@@ -82,7 +79,9 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
     if any(g.role == "control-plane" for g in draft.state.groups):
         groups.plan_control_plane_groups(draft, target)
         return
-    if target < max(versions):
+    # If some API servers need an upgrade, its steps also lower the newer patch releases.
+    is_mixed = min(versions) < target and max(versions).minor_line == target.minor_line
+    if target < max(versions) and not is_mixed:
         roll_back_controllers(draft, target)
         roll_back_api_servers(draft, target)
         versions = [min(version, target) for version in versions]
@@ -94,6 +93,8 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
     _stage(draft, target, background=two_step)
     if _needs_canary(draft, target, versions):
         _plan_canary(draft, target)
+    elif old < target.minor_line and not two_step and any(v != target for v in versions):
+        _guard_partial_upgrade(draft, target)
     _upgrade_all(draft, target, emulate)
     plan_kubeadm_config(draft, None)
     _finalize(draft, target, old, vip_holders)
@@ -168,11 +169,24 @@ def _stage(draft: Draft, target: Version, *, background: bool = False) -> None:
 def _needs_canary(draft: Draft, target: Version, versions: list[Version]) -> bool:
     """Return whether the plan must first upgrade a single API server as a canary. This applies to a
     minor version upgrade that does not use `--emulated-version`, until the canary stage is
-    complete."""
-    new = target.minor_line
+    complete. An API server that another tool has upgraded without emulation is also a canary."""
+    state, new = draft.state, target.minor_line
+    has_canary = canary.canary_host(state, new) is not None
     if emulates(draft.target, target):
-        return False
-    return max(versions).minor_line < new or canary.canary_host(draft.state, new) is not None
+        return has_canary and _any_serves(state, new) and min(versions).minor_line < new
+    running = [*versions, *(version_of(c.component, c, state) for c in _controllers(draft))]
+    return has_canary or all(v.minor_line < new for v in running if v)
+
+
+def _guard_partial_upgrade(draft: Draft, target: Version) -> None:
+    """Add the approval or the snapshot for a control plane that is too far upgraded for emulation
+    or a canary."""
+    if not _any_serves(draft.state, target.minor_line):
+        _approve_new_minor(draft, target, None)
+    elif emulates(draft.target, target) and all(a.ready for a in draft.state.api_servers):
+        # pawl did not begin this upgrade, so no snapshot may exist.
+        why = "Takes an etcd snapshot before the remaining API servers are upgraded."
+        back_up(draft, f"control-plane/{target}/backup", why)
 
 
 def _plan_canary(draft: Draft, target: Version) -> None:
@@ -205,9 +219,15 @@ def _plan_canary(draft: Draft, target: Version) -> None:
         why=f"Monitors the cluster while only the canary API server on {host} runs {new}. Rolling "
         "it back to the old binary is best effort.",
     )
+    _approve_new_minor(draft, target, guards)
+
+
+def _approve_new_minor(draft: Draft, target: Version, guards: CheckpointCondition | None) -> None:
+    new = target.minor_line
     add_point_of_no_return(
         draft,
-        base,
+        f"control-plane/{target}",
+        [target],
         PointOfNoReturn(
             approval=FINALIZE_APPROVAL,
             consequence=(
@@ -220,10 +240,8 @@ def _plan_canary(draft: Draft, target: Version) -> None:
 
 def _upgrade_all(draft: Draft, target: Version, emulate: str) -> None:
     for server in in_upgrade_order(draft.state, draft.last_member):
-        current = version_of(API_SERVER, server, draft.state)
-        if current is None or current <= target:
-            _renew(draft, server, target)
-            _upgrade_api_server(draft, server, target, emulate)
+        _renew(draft, server, target)
+        _upgrade_api_server(draft, server, target, emulate)
 
 
 def _renew(draft: Draft, server: ApiServer, target: Version) -> None:
@@ -335,6 +353,7 @@ def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: s
         add_point_of_no_return(
             draft,
             f"control-plane/{target}",
+            [target, etcd] if etcd else [target],
             PointOfNoReturn(
                 approval=FINALIZE_APPROVAL,
                 consequence=f"After this step, the API servers serve and store "
@@ -367,7 +386,7 @@ def _upgrade_controllers(draft: Draft, target: Version) -> None:
         instances = [c for c in _controllers(draft) if c.component == component]
         for c in sorted(instances, key=lambda c: (c.healthy, c.leader, c.host)):
             current = version_of(c.component, c, draft.state)
-            if current is not None and current > target:
+            if current is not None and current > target and not draft.is_last_hop(target):
                 continue
             draft.add(
                 f"control-plane/{target}/{component}/{c.host}",

@@ -93,6 +93,8 @@ class Draft:
     only on these steps."""
     background: tuple[str, ...] = ()
     """The IDs of the staging steps that only the next point of no return has to wait for."""
+    approved: set[Minor] = field(default_factory=set)
+    """The Kubernetes and etcd minor versions whose point of no return is among the steps."""
     maintained: set[str] = field(default_factory=set)
     """The hosts whose one-time maintenance, such as a reboot, is already part of a step."""
     published: dict[tuple[str, Version], PublishTemplate] = field(default_factory=dict)
@@ -120,6 +122,10 @@ class Draft:
     def previous(self) -> PreviousVersions:
         """Return the versions that the plan restores. An upgrade has none."""
         return self.target.previous or PreviousVersions()
+
+    def is_last_hop(self, release: Version) -> bool:
+        """Return whether a Kubernetes release is the target. Earlier hops keep newer components."""
+        return release == Version.parse(self.target.kubernetes)
 
     def drains(self, node: str) -> bool:
         """Return whether an in-place step drains this node, as opposed to only cordoning it."""
@@ -212,7 +218,8 @@ class Draft:
             )
         )
         self._write_manifest(action)
-        self.state = action.after(self.state)
+        before, self.state = self.state, action.after(self.state)
+        self._assert_approved(step_id, before)
         if self._parallel_group is None or len(self.frontier) > MAX_SHARED_DEPENDENCIES:
             self.frontier = (step_id,)
         if self._parallel_group is not None:
@@ -236,6 +243,20 @@ class Draft:
                 "then repair or upgrade the affected ones first.",
                 "P004",
             )
+
+    def _assert_approved(self, step_id: str, before: ClusterState) -> None:
+        """Reject the plan if the step that was just added is irreversible, and no point of no
+        return precedes it. A rollback only returns to versions that were in use."""
+        if self.is_rollback:
+            return
+        for minor in invariants.committed_minors(before, self.state, self.target):
+            if minor not in self.approved:
+                self.refuse(
+                    f"Step {step_id} would commit the cluster to version {minor} before its "
+                    "approval. Check the components with `pawl status`, and repair those that "
+                    "are down.",
+                    "P004",
+                )
 
     def _write_manifest(self, action: AnyAction) -> None:
         """Record the graceful shutdown settings that pawl will add to an API server's manifest the

@@ -4,7 +4,8 @@ Each hop runs in this order:
 
 1. Stage the binaries on all hosts, so that no step waits for a transfer while a member is down.
 2. Take a snapshot and verify it with a test restore.
-3. Upgrade the followers one at a time, starting with any member whose upgrade was interrupted.
+3. Upgrade the followers one at a time, starting with any member whose upgrade was interrupted, and
+   then those that already run the new minor version.
 4. Transfer leadership to an upgraded member and verify the transfer. This is the only election.
 5. Soak. The cluster version advances only when *every* member is upgraded, so until then each
    upgraded member can roll back to the old binary and keep its data.
@@ -51,7 +52,7 @@ from pawl.core.planning.backups import add_point_of_no_return, back_up
 from pawl.core.planning.control_plane_nodes import combined_restart_node
 from pawl.core.planning.draft import FINALIZE_APPROVAL, STAGE_DESCRIPTION, Draft
 from pawl.core.preflight import etcd, skew
-from pawl.core.preflight.versions import mixed_direction_blocker, version_of
+from pawl.core.preflight.versions import version_of
 
 ABORTS_REQUESTS_ON_STOP = Minor(3, 4)
 """The etcd minor version that fails in-flight requests on SIGTERM (observed with 3.4.16 and
@@ -109,13 +110,11 @@ def plan_etcd(draft: Draft) -> None:
         )
         return
     highest, lowest = max(versions), min(versions)
-    if why := mixed_direction_blocker("etcd members", versions, target):
-        draft.refuse(why)
-        return
     if target < highest and needs_downgrade(state, target):
         _downgrade(draft, target, highest)
         return
-    if target < highest:
+    # If a member still needs a minor version upgrade, its hop also lowers newer patch releases.
+    if target < highest and lowest.minor_line >= target.minor_line:
         _roll_back(draft, target)
         return
     if any(m.downgrade_target for m in state.members):
@@ -235,17 +234,24 @@ def complete_etcd(draft: Draft) -> None:
 
 
 def _members_to_upgrade(draft: Draft, target: Version) -> list[EtcdMember]:
-    """Return the members that are unhealthy, outdated or older than `target`, in upgrade order."""
+    """Return the members that are unhealthy, outdated or not at `target`, in upgrade order. An
+    intermediate hop keeps newer members."""
     state, is_final = draft.state, str(target) == draft.target.etcd and not draft.is_rollback
     todo = [
         m
         for m in state.members
         if (v := version_of("etcd", m, state)) is None
-        or (v != target and not v > target)
+        or (v != target and (is_final or not v > target))
         or not m.healthy
         or (is_final and machines.is_outdated(state, m.host))
     ]
-    return sorted(todo, key=lambda m: (m.healthy, m.leader, m.host))
+    return sorted(todo, key=lambda m: (m.healthy, _holds_back(m, state, target), m.leader, m.host))
+
+
+def _holds_back(member: EtcdMember, state: ClusterState, target: Version) -> bool:
+    """Return whether a member may keep the cluster version below the minor version of `target`."""
+    version = version_of("etcd", member, state)
+    return not member.healthy or version is None or version.minor_line < target.minor_line
 
 
 def _members_not_at(state: ClusterState, target: Version) -> list[EtcdMember]:
@@ -327,25 +333,21 @@ def _hop(draft: Draft, target: Version) -> None:
             "P002",
         )
     _stage_and_back_up(draft, todo, target)
-    for member in todo[:-1]:
+    # The cluster version rises with the last of these members, which need not be the leader.
+    old = [m for m in todo if minor_hop and _holds_back(m, draft.state, target)]
+    for member in todo:
+        transfer_leadership(draft, base, member.host, target)
+        if old and member is old[-1]:
+            _add_soak_and_approval(draft, member, target, single=single)
         draft.add(
             f"{base}/upgrade/{member.host}",
             _upgrade_action(draft, member, target),
-            why=_follower_description(member),
-            risk=_REDUCED_TOLERANCE_RISK,
+            why="Upgrades the last etcd member, keeping its data."
+            if member is todo[-1]
+            else _follower_description(member),
+            risk="" if single else _REDUCED_TOLERANCE_RISK,
             disruption=_disruption(draft, member),
         )
-    last = todo[-1]
-    transfer_leadership(draft, base, last.host, target)
-    if minor_hop:
-        _add_soak_and_approval(draft, last, target, single=single)
-    draft.add(
-        f"{base}/upgrade/{last.host}",
-        _upgrade_action(draft, last, target),
-        why="Upgrades the last etcd member, keeping its data.",
-        risk="" if single else _REDUCED_TOLERANCE_RISK,
-        disruption=_disruption(draft, last),
-    )
     _converge(draft, target, keep=True)
 
 
@@ -372,6 +374,8 @@ def _disruption(draft: Draft, member: EtcdMember) -> str:
 def _follower_description(member: EtcdMember) -> str:
     if not member.healthy:
         return "Upgrades this etcd member first, because an interrupted step left it stopped."
+    if member.leader:
+        return "Upgrades this etcd member early, because it already runs the new minor version."
     return (
         "Upgrades this etcd follower, keeping its data. The leader is upgraded last, so that "
         "leadership moves only once."
@@ -387,10 +391,11 @@ def _add_soak_and_approval(
     draft: Draft, last: EtcdMember, target: Version, *, single: bool
 ) -> None:
     base = f"etcd/{target}"
+    pending = {m.host for m in _members_to_upgrade(draft, target)}
     guards = CheckpointCondition(
         component="etcd",
         version=str(target),
-        new=tuple(sorted(m.host for m in draft.state.members if m.host != last.host)),
+        new=tuple(sorted(m.host for m in draft.state.members if m.host not in pending)),
         held_back=(last.host,),
     )
     if not single and last.healthy:
@@ -406,6 +411,7 @@ def _add_soak_and_approval(
     add_point_of_no_return(
         draft,
         base,
+        [target],
         PointOfNoReturn(
             approval=LAST_MEMBER,
             consequence=f"Once the last member is upgraded, etcd's cluster version is "

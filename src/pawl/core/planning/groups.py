@@ -24,7 +24,7 @@ from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.add_ons import with_version
 from pawl.core.model.settings.groups import GroupConfig
-from pawl.core.model.version import Version, keeps_newer_patch
+from pawl.core.model.version import Version
 from pawl.core.planning import maintenance
 from pawl.core.planning.api_server_stops import HTTP1_IMPACT
 from pawl.core.planning.backups import add_point_of_no_return, back_up
@@ -69,7 +69,7 @@ def _guard_control_plane(draft: Draft, target: Version, running: Sequence[Versio
             + ROLLBACK_CAVEAT
         )
         action = PointOfNoReturn(approval=FINALIZE_APPROVAL, consequence=consequence)
-        add_point_of_no_return(draft, base, action)
+        add_point_of_no_return(draft, base, [target], action)
 
 
 def plan_worker_group(draft: Draft, group: Group, target: Version) -> None:
@@ -247,7 +247,6 @@ def _old_hosts(draft: Draft, group: Group, target: Version) -> list[str]:
     """Return the hosts to replace. A rollback keeps the outdated machines that run `target`."""
     state = draft.state
     failed = {r.successor for p in state.progress for r in p.replacements if r.failed} - {""}
-    running = set(_versions(draft, group))
 
     def is_old(machine: Machine) -> bool:
         version = machines.running_version(state, group.role, machine.name)
@@ -263,7 +262,7 @@ def _old_hosts(draft: Draft, group: Group, target: Version) -> list[str]:
             return not (is_current or is_kept)
         if is_current:
             return machine.outdated
-        return not keeps_newer_patch(Version.parse(version), target, running)
+        return draft.is_last_hop(target) or Version.parse(version) < target
 
     return sorted(m.name for m in group.active if is_old(m))
 

@@ -101,14 +101,17 @@ def plan_kubeadm_config(
         return
     if source and Version.parse(source) == release:
         return
-    is_upgrade = Version.parse(source) < release if source else not draft.is_rollback
+    is_new_minor = bool(source) and Minor.parse(source) < release.minor_line
+    is_upgrade = not draft.is_rollback and (not source or Version.parse(source) < release)
+    if is_new_minor and not is_upgrade:
+        return  # A rollback keeps an older minor version, whose migrations have not run.
     host = (host or kubeadm_host(state)) if is_upgrade else ""
     why = f"Sets the version in the kubeadm-config ConfigMap to {release}."
     if host:
         why += f" kubeadm runs on {host} and also updates its other ConfigMaps and RBAC rules."
     action = SyncKubeadmConfig(source=source, target=str(release), host=host)
     draft.add(f"{phase}/{release}/kubeadm-config", action, why=why)
-    if source and Minor.parse(source) < release.minor_line:
+    if is_new_minor:
         _migrate_upgraded_kubelets(draft, release, phase)
 
 

@@ -68,12 +68,6 @@ def _validate(draft: Draft) -> None:
     for name in (name for name in target.hooks if name not in defined):
         known = ", ".join(defined) or "none"
         draft.refuse(f"pawl.yaml defines no hook {name}. Pass one of its hooks to --hook: {known}.")
-    pools = sorted({h.maintenance_pool for h in draft.state.hosts})
-    if target.pool and target.pool not in pools and not target.kubernetes:
-        draft.refuse(
-            f"Pool {target.pool} does not exist. Pass an existing pool to --pool: "
-            f"{', '.join(pools)}."
-        )
     if target.renew_certificates and not draft.config.layout.supports.certificate_renewal:
         draft.refuse(
             "pawl renews only certificates that kubeadm manages. Renew them with the tool that "

@@ -8,6 +8,21 @@ from pawl.core.model.actions import NodeAction, ReplaceMachine
 from pawl.core.planning.draft import Draft
 
 
+def validate_selected_pool(draft: Draft) -> None:
+    """Refuse the plan if `--pool` names a pool that does not exist."""
+    state, target = draft.state, draft.target
+    if target.kubernetes:
+        pools = {g.name for g in state.groups if g.role == "worker"}
+        pools.update(map(state.pool_of, state.nodes))
+    else:
+        pools = {host.maintenance_pool for host in state.hosts}
+    if target.pool and target.pool not in pools:
+        draft.refuse(
+            f"Pool {target.pool} does not exist. Pass an existing pool to --pool: "
+            f"{', '.join(sorted(pools)) or 'none'}."
+        )
+
+
 def validate_selected_nodes(draft: Draft) -> None:
     """Refuse the plan for each selected name that it would otherwise ignore."""
     state, target = draft.state, draft.target

@@ -24,7 +24,7 @@ from pawl.core.model.actions.checkpoints import FINAL_SOAK, CheckpointCondition
 from pawl.core.model.facts import machines, markers, stacked
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, Node
 from pawl.core.model.plan import Phase
-from pawl.core.model.version import Version, keeps_newer_patch
+from pawl.core.model.version import Version
 from pawl.core.planning import add_ons, api_server_stops, groups, maintenance
 from pawl.core.planning.draft import DRAIN_IMPACT, STAGE_DESCRIPTION, Draft
 from pawl.core.planning.kubeadm import plan_kubeadm_config
@@ -48,29 +48,24 @@ def plan_nodes(draft: Draft, target: Version) -> None:
     workers = {g.name: g for g in draft.state.groups if g.role == "worker"}
     pools = sorted({*workers, *map(draft.state.pool_of, draft.state.nodes)})
     if draft.target.pool:
-        if draft.target.pool not in pools:
-            draft.refuse(
-                f"Pool {draft.target.pool} does not exist. Pass an existing pool to --pool: "
-                f"{', '.join(pools) or 'none'}."
-            )
-            return
         pools = [draft.target.pool]
     if draft.target.nodes:
         pools = [pool for pool in pools if _selected(draft, pool)]
     pools.sort(key=lambda p: (p != CONTROL_PLANE_POOL, p))
     _kubeadm_config(draft, target)
-    rolled_back, earlier = False, None
+    kubelets = [version_of("kubelet", n, draft.state) or target for n in draft.state.nodes]
+    is_downgrade, earlier = False, None
     for pool in pools:
         if newer := _too_new(draft, pool, target):
             roll_back_nodes(draft, newer, target)
-            rolled_back = True
+            is_downgrade = min(kubelets) >= target
         _in_place(draft, pool, target, earlier)
         if pool in workers and draft.target.selects(pool):
             groups.plan_worker_group(draft, workers[pool], target)
         earlier = _add_ons(draft, target) if pool == CONTROL_PLANE_POOL else None
     for pool in pools:
         _plan_kube_proxies(draft, pool, target)
-    if not rolled_back:
+    if not is_downgrade:
         _last_soak(draft, target)
 
 
@@ -143,15 +138,8 @@ def _soak(draft: Draft, pool: str, target: Version, canary: str) -> None:
 
 def _too_new(draft: Draft, pool: str, target: Version) -> list[Node]:
     """Return the nodes of a pool that must be rolled back to `target`."""
-    versions = {
-        n.name: v for n in draft.state.nodes if (v := version_of("kubelet", n, draft.state))
-    }
-    return [
-        n
-        for n in _selected(draft, pool)
-        if (v := versions.get(n.name, target)) > target
-        and not keeps_newer_patch(v, target, versions.values())
-    ]
+    selected = _selected(draft, pool) if draft.is_last_hop(target) else []
+    return [n for n in selected if (version_of("kubelet", n, draft.state) or target) > target]
 
 
 def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version) -> None:

@@ -24,10 +24,24 @@ from msgspec import UNSET
 
 from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.model import waivers as waiver_model
-from pawl.core.model.actions import PointOfNoReturn, Preflight, VerifyUpgrade
+from pawl.core.model.actions import (
+    STAGING_ACTIONS,
+    BackupEtcd,
+    CheckRollbackReadiness,
+    InstallAddOn,
+    MoveEtcdLeader,
+    PointOfNoReturn,
+    Preflight,
+    PublishTemplate,
+    ReplaceMachine,
+    VerifyGroup,
+    VerifyUpgrade,
+)
+from pawl.core.model.actions.checkpoints import Gate
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import Refused
+from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.effective_version import (
     effective_api_server_minor,
@@ -49,7 +63,11 @@ from pawl.core.planning.draft import Draft
 from pawl.core.planning.etcd import complete_etcd, plan_etcd
 from pawl.core.planning.kubespray import uses_kubespray, with_inventory
 from pawl.core.planning.maintenance_steps import plan_maintenance
-from pawl.core.planning.node_selection import add_node_approvals, validate_selected_nodes
+from pawl.core.planning.node_selection import (
+    add_node_approvals,
+    validate_selected_nodes,
+    validate_selected_pool,
+)
 from pawl.core.planning.nodes import plan_nodes
 from pawl.core.planning.rollback import caveats, restore
 from pawl.core.planning.rollback.paths import as_rollback_step, with_rollback_paths
@@ -69,6 +87,18 @@ from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.release_data.store import ReleaseData, default_release_data
 from pawl.core.release_data.table import data_version
 from pawl.core.scheduling.step_durations import DurationHistory
+
+_SUPPORTING_ACTIONS = (
+    *STAGING_ACTIONS,
+    BackupEtcd,
+    CheckRollbackReadiness,
+    Gate,
+    MoveEtcdLeader,
+    PublishTemplate,
+    VerifyGroup,
+    VerifyUpgrade,
+)
+"""The actions that prepare or check a change, and do not show a difference from the target."""
 
 
 def plan(
@@ -166,6 +196,7 @@ def plan(
         draft.kubeadm_flags = evidence.kubeadm.extra_args.get("kube-apiserver", ())
     if target.kubernetes:
         draft.minimum_etcd = required(data, MINIMUM, Minor.parse(target.kubernetes))
+    validate_selected_pool(draft)
     validate_selected_nodes(draft)
     _steps(draft)
     if target.confirm_nodes:
@@ -308,6 +339,35 @@ def _is_already_reported(problem: Finding, blockers: Sequence[Finding]) -> bool:
     # While a component is down, its version can be unknown, and stopping another one is unsafe.
     causes = (*OUTAGES, "PAWL-C008")
     return problem.code in ("PAWL-P002", "PAWL-P004") and any(f.code in causes for f in blockers)
+
+
+def remaining_steps(plan: Plan, state: ClusterState, config: Config) -> list[Step]:
+    """Plan the target of a completed plan again, and return the changes that are still needed.
+
+    `state` must not contain the workers that the run has skipped. One-time maintenance, such as a
+    reboot, is not planned again. Raises `Refused` if the planner cannot tell what is needed.
+    """
+    replace = msgspec.structs.replace
+    target = replace(
+        plan.target, hooks=(), reboot=None, renew_certificates=False, defragment_etcd=False
+    )
+    # A template that was edited during the run is not part of this target.
+    replaced = {s.action.machine for s in plan.steps if isinstance(s.action, ReplaceMachine)}
+    for group in state.groups:
+        others = {m.name for m in group.machines if m.id not in replaced}
+        state = edits.machines(state, group.name, others, outdated=False)
+    # The add-on steps have waited for their rollouts, which a skipped worker can stall.
+    state = replace(state, add_ons=tuple(replace(a, rolling="") for a in state.add_ons))
+    draft = Draft(state=state, target=target, config=config, releases={})
+    _steps(draft)
+    changes = [s for s in draft.steps if not isinstance(s.action, _SUPPORTING_ACTIONS)]
+    # Only the plan has the versions that were resolved for the add-ons in pawl.yaml.
+    for step in plan.steps:
+        if isinstance(step.action, InstallAddOn) and step.action.is_complete(state) is False:
+            changes.append(step)
+    if draft.problems and not changes:
+        raise Refused([p.sentence() for p in draft.problems], draft.problems)
+    return changes
 
 
 def _steps(draft: Draft) -> None:

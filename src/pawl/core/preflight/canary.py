@@ -8,6 +8,7 @@ Kubernetes does not support downgrades. A rollback to the old binary is therefor
 
 from __future__ import annotations
 
+from pawl.core.model.actions.controllers import CORE_CONTROLLERS
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Minor
 from pawl.core.preflight.versions import version_of
@@ -25,7 +26,11 @@ def canary_host(state: ClusterState, minor: Minor) -> str | None:
     """
     servers = [(a.host, version_of("kube-apiserver", a, state)) for a in state.api_servers]
     upgraded = [(host, v.minor_line) for host, v in servers if v and v.minor_line >= minor]
-    controllers = (version_of(c.component, c, state) for c in state.controllers)
+    controllers = (
+        version_of(c.component, c, state)
+        for c in state.controllers
+        if c.component in CORE_CONTROLLERS
+    )
     if len(upgraded) != 1 or any(v and v.minor_line >= minor for v in controllers):
         return None
     host, running = upgraded[0]

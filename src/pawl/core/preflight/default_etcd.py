@@ -90,8 +90,12 @@ def _follows_kubeadm(target: Target, state: ClusterState) -> bool:
         return False  # a newer target would cancel the operator's downgrade
     goal, running = Version.parse(target.kubernetes), versions.running(state)
     servers = [Version.parse(v) for v in running.get("kube-apiserver", ())]
-    kubelets = [Version.parse(v) for v in running.get("kubelet", ())]
-    return all(v <= goal for v in servers) and any(v < goal for v in (*servers, *kubelets))
+    if servers and (min(servers) > goal or max(servers).minor_line > goal.minor_line):
+        return False  # The target is a downgrade.
+    # Any sign of an unfinished upgrade counts, whichever tool began it.
+    others = [*running.get("kubelet", ()), state.kubeadm_version]
+    is_behind = any(v < goal for v in (*servers, *map(Version.parse, filter(None, others))))
+    return is_behind or len({minor_of(v) for v in running.get("etcd", ())}) > 1
 
 
 def _nearest_safe(version: Version) -> Version:

@@ -31,6 +31,7 @@ from pawl.core.model.facts.effective_version import (
     effective_api_server_minor,
     effective_controller_minor,
 )
+from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.layout import WORKER
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.model.version_table import EMULATION_FLOOR, EMULATION_RANGE, WIDE_NODE_SKEW_SINCE
@@ -115,10 +116,11 @@ def controller_allowed(minor: Minor, oldest: Minor, newest: Minor) -> bool:
     return minor <= oldest and newest - minor <= CONTROLLER_OLDER
 
 
-def skew_violations(state: ClusterState) -> tuple[str, ...]:
+def skew_violations(state: ClusterState, *, grouped: bool = False) -> tuple[str, ...]:
     """Return a message for each violation of the version skew policy.
 
-    Components with an unknown version are skipped, because a separate check reports them.
+    Components with an unknown version are skipped, because a separate check reports them. With
+    `grouped`, nodes that have the same violation share one message.
     """
     span = api_range(state)
     if span is None:
@@ -140,10 +142,14 @@ def skew_violations(state: ClusterState) -> tuple[str, ...]:
     versions = state.node_index.counts("kubelet", "kube_proxy")
     everywhere = {"kubelet": span, "kube-proxy": span}
     if any(_node_sentences(kubelet, proxy, everywhere) for kubelet, proxy in versions):
+        nodes: dict[str, list[str]] = {}
         for node in state.nodes:
             ranges = {c: local_ranges.get((node.host or node.name, c), span) for c in WORKER}
-            sentences = _node_sentences(node.kubelet, node.kube_proxy, ranges)
-            found.extend(s.format(node=node.name) for s in sentences)
+            for sentence in _node_sentences(node.kubelet, node.kube_proxy, ranges):
+                nodes.setdefault(sentence, []).append(node.name)
+        for sentence, names in nodes.items():
+            labels = [abbreviate(names)] if grouped else names
+            found.extend(sentence.format(node=label) for label in labels)
     return tuple(found)
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
-
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller, EtcdMember, Node
 from pawl.core.model.version import Version
 
@@ -32,24 +30,6 @@ def version_of(
     except ValueError:
         return None
     return None if isinstance(fact, Node) and version.major != 1 else version
-
-
-def mixed_direction_blocker(
-    components: str, versions: Collection[Version], target: Version
-) -> str | None:
-    """Return an error message if the target version is newer than some running versions and older
-    than others, otherwise None.
-
-    Such a target would upgrade some components by a minor version, which needs a soak and an
-    approval, and downgrade others, which has neither.
-    """
-    low, high = min(versions), max(versions)
-    if low.minor_line == target.minor_line or not low < target < high:
-        return None
-    return (
-        f"{components} run versions from {low} to {high}, and the target {target} is between "
-        f"them. Choose {high} or newer, so that none is downgraded."
-    )
 
 
 def running(state: ClusterState) -> dict[str, tuple[str, ...]]:

@@ -24,12 +24,16 @@ from pawl.core.model.actions import (
     PointOfNoReturn,
     Preflight,
     Soak,
+    SyncKubeadmConfig,
+    UpgradeApiServer,
+    UpgradeController,
+    UpgradeEtcdMember,
     VerifyUpgrade,
 )
 from pawl.core.model.actions.checkpoints import FINAL_SOAK, Gate
 from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.dates import iso_date
-from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.errors import Refused, StepFailed, Temporary, Unreachable
 from pawl.core.model.events import NodesLeftOut, StateObserved
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState, Installed
@@ -41,10 +45,14 @@ from pawl.core.model.settings.config import Config
 from pawl.core.model.similar_findings import describe_unread
 from pawl.core.model.version import Version
 from pawl.core.model.waivers import format_blocker
+from pawl.core.planning.omissions import describe_omissions
+from pawl.core.planning.planner import remaining_steps
+from pawl.core.planning.rollback.target import RollbackRequest
 from pawl.core.ports.observer import StatePart
 from pawl.core.preflight import checks, interrupted, invariants, skew
 from pawl.core.preflight.checks import hosts
 from pawl.core.preflight.drift import is_about_host
+from pawl.core.preflight.excluded_workers import Exclusion, workers_of
 from pawl.core.preflight.pool_sizes import missing_machines_blocker, shrunken_pools
 from pawl.core.preflight.root_causes import root_causes
 from pawl.core.steps import binaries, cleanup, cordons, etcd_health, startup
@@ -414,8 +422,10 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
     await etcd_health.compare_hashes(ctx, only_ready=True)
     network_note = await verify_reverted_network(ctx)
     ctx.record(StateObserved(when="after", state=ctx.state, **ctx.stamp()))
+    omissions = "; ".join(describe_omissions(ctx.state, ctx.plan.target, ctx.ports.config))
+    subject = f"excluded or skipped: {omissions}. Every other" if omissions else "every"
     return (
-        "every component runs the planned version, and all temporary changes are reverted."
+        f"{subject} component runs the planned version, and all temporary changes are reverted."
         f"{_late_nodes_note(ctx)}{''.join(f' {it}' for it in shrunken_pools(ctx.plan, ctx.state))}"
         f"{await pending_mirror_pods_note(ctx) if ctx.plan.is_rollback else ''}"
         f"{network_note}{await terraform_note(ctx)}"
@@ -453,10 +463,7 @@ def _late_nodes_note(ctx: Context) -> str:
     if not old:
         return ""
     ctx.record(NodesLeftOut(nodes=tuple(old), **ctx.stamp()))
-    return (
-        f" An older kubelet runs on {abbreviate(old)}, which this plan did not include. To finish "
-        f"the upgrade, run `pawl plan {target.options}`."
-    )
+    return f" To upgrade {abbreviate(old)}, run `pawl plan {target.options}`."
 
 
 async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | None:
@@ -468,17 +475,6 @@ async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | No
             f"cannot verify the upgrade; some sources could not be read: {details}", 5.0
         )
     quarantined = ctx.quarantined
-    incomplete = [
-        s.id
-        for s in ctx.plan.steps
-        if s.action.MUST_PERSIST
-        and s.action.is_complete(state) is False
-        and not ctx.skips(s.action)
-    ]
-    if incomplete:
-        return (
-            f"these steps are incomplete: {', '.join(incomplete)}. Check them, then run `pawl run`."
-        )
     if unavailable := ctx.unavailable_worker_blocker():
         return unavailable
     marked = [
@@ -488,6 +484,11 @@ async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | No
     ]
     if marked:
         return f"node {', '.join(marked)} is still cordoned or tainted by pawl."
+    if difference := _target_blocker(ctx, state):
+        return difference
+    changed_nodes = {step.action.node for step in ctx.plan.steps} - quarantined
+    if unready := [n.name for n in state.nodes if n.name in changed_nodes and not n.ready]:
+        return f"node {abbreviate(unready)} is not Ready. Repair it, then run `pawl run`."
     if changes := await ownership.temporary_changes(ctx):
         changed = ", ".join(x.name for x in changes)
         return f"{changed} still has a temporary change. Run `pawl run` to revert it."
@@ -499,3 +500,47 @@ async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | No
     if broken := invariants.violations(state):
         return f"the cluster violates an invariant: {' '.join(broken)}"
     return None
+
+
+def _target_blocker(ctx: Context, state: ClusterState) -> str | None:
+    """Plan the run's target again, and return an error message if any change is left."""
+    skipped = tuple(w for w in workers_of(state) if w.node in ctx.quarantined)
+    state = Exclusion(workers=skipped).apply(state)
+    plan_again = f"Run `pawl runs abort`, then `{_planning_command(ctx.plan)}`."
+    try:
+        steps = remaining_steps(ctx.plan, state, ctx.ports.config)
+    except Refused as refusal:
+        cause = refusal.blockers[0].message
+        return f"the cluster has not reached the target: {cause} {plan_again}"
+    steps = [step for step in steps if not ctx.skips(step.action)]
+    for action in (step.action for step in steps):
+        if isinstance(action, SyncKubeadmConfig) and state.kubeadm is None:
+            raise Temporary("cannot read the ConfigMap kube-system/kubeadm-config.", 5.0)
+        # A new plan would be refused until the component is healthy.
+        if (
+            isinstance(action, UpgradeApiServer | UpgradeController | UpgradeEtcdMember)
+            and action.source == action.target
+        ):
+            return (
+                f"{action.component} on {action.location} has the planned version, but is not "
+                "in service. Check it with `pawl status`, repair it, then run `pawl run`."
+            )
+    if not steps:
+        return None
+    needed = abbreviate([step.id for step in steps])
+    return f"the cluster has not reached the target. These steps remain: {needed}. {plan_again}"
+
+
+def _planning_command(plan: Plan) -> str:
+    """Return the command that creates a new plan for the same target."""
+    target = plan.target
+    if not plan.origin:
+        return target.command
+    return RollbackRequest(
+        run=plan.origin.run,
+        kubernetes=target.kubernetes,
+        etcd=target.etcd,
+        only=target.only,
+        pool=target.pool,
+        nodes=target.nodes or (),
+    ).command

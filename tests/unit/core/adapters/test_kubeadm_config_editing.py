@@ -6,8 +6,9 @@ import pytest
 import yaml
 
 from pawl.app.check.kubeadm_config import parse_config
-from pawl.core.adapters.kube.kubeadm_config import with_api_server_flags
+from pawl.core.adapters.kube.kubeadm_config import parse_state, with_api_server_flags
 from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.cluster import KubeadmState
 from pawl.core.model.facts.images import is_image_name
 
 FLAGS = ("--shutdown-delay-duration=5s", "--shutdown-watch-termination-grace-period=2s")
@@ -65,3 +66,19 @@ def test_unsafe_image_names_from_a_host_are_rejected(text: str) -> None:
 def test_flags_are_added_to_the_map_of_v1beta2() -> None:
     text = with_api_server_flags("apiVersion: kubeadm.k8s.io/v1beta2\n", ["--v=2"])
     assert yaml.safe_load(text)["apiServer"] == {"extraArgs": {"v": "2"}}
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("", KubeadmState(exists=False)),
+        ("{", KubeadmState()),
+        ("kubernetesVersion: stable-1", KubeadmState()),
+        ("kubernetesVersion: v1.34.3\ndns: {}\nproxy: {}", KubeadmState(version="1.34.3")),
+        ("dns: {imageTag: v1.11.1, disabled: false}", KubeadmState(coredns="1.11.1")),
+        ("dns: {imageTag: latest}", KubeadmState(coredns="")),
+        ("proxy: {disabled: true}", KubeadmState(disabled_add_ons=("kube-proxy",))),
+    ],
+)
+def test_versions_are_read_from_the_configuration(text: str, expected: KubeadmState) -> None:
+    assert parse_state(text) == expected

@@ -37,7 +37,7 @@ from pawl.core.model.findings import Severity, Subject
 from pawl.core.model.kube.facts import ZONE, Pod, Selector, Service, Workloads
 from pawl.core.model.planned_change import PlannedChange
 from pawl.core.model.settings.pace import Pace
-from pawl.core.model.version import Minor, Version, keeps_newer_patch, minor_of
+from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.model.version_table import UNHEALTHY_EVICTION_SINCE, WIDE_NODE_SKEW_SINCE
 
 if TYPE_CHECKING:
@@ -134,9 +134,7 @@ def nodes_to_upgrade(state: ClusterState, target: Target) -> tuple[str, ...]:
     return tuple(
         n.name
         for n in state.nodes
-        if (v := versions.get(n.name)) != goal
-        and not (v and keeps_newer_patch(v, goal, versions.values()))
-        and target.selects_node(n, state)
+        if versions.get(n.name) != goal and target.selects_node(n, state)
     )
 
 

@@ -134,7 +134,7 @@ def skew_now(facts: Facts) -> Iterator[Finding]:
     upgrade is the fix.
     """
     resolved = not skew.skew_violations(_upgraded(facts))
-    for violation in skew.skew_violations(facts.state):
+    for violation in skew.skew_violations(facts.state, grouped=True):
         yield finding(
             "C004",
             "version skew",
