@@ -90,7 +90,7 @@ async def with_readiness(
     owned = sorted(_with_owners(found, objects, lookup), key=lambda f: (f.severity.rank, f.code))
     marked, used, _, _ = waivers.mark(owned, accepted, iso_date(state.taken_at))
     if blockers := [each for each in marked if each.is_blocking]:
-        raise Refused([waivers.format_blocker(each) for each in blockers], blockers)
+        raise Refused(waivers.format_blockers(blockers), blockers)
     gaps = (SkippedCheck(name=name, why=why) for name, why in skipped.items())
     return replace(
         plan,

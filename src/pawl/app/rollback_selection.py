@@ -19,6 +19,7 @@ from pawl.core.model.plan import Origin, Plan, Target
 from pawl.core.model.run_state import ENDED, resume_command
 from pawl.core.model.upgrade_record import UpgradeRecord
 from pawl.core.model.version import Version
+from pawl.core.planning import early_emulation
 from pawl.core.planning.downgrade import reverts_finalization
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.node_selection import validate_selected_nodes
@@ -195,7 +196,7 @@ def rehearsal_blocker(
     cluster: Cluster, state: ClusterState, target: Target, run: str
 ) -> str | None:
     """Return a message if the target reverts API servers whose rollback failed in a rehearsal."""
-    if not (target.kubernetes and target.includes("control-plane")):
+    if target.emulate or not (target.kubernetes and target.includes("control-plane")):
         return None
     found = journal_run(cluster, run)
     failed = found[1].failed_rollbacks(found[1].plan) if found else ()
@@ -238,6 +239,9 @@ async def _alternatives(
     is_whole = target.kubernetes and not (target.only or request.snapshot)
     kubelets = {Version.parse(node.kubelet) for node in state.nodes if node.kubelet}
     if is_whole and any(map(target.reverts_node, kubelets)):
+        if early_emulation.is_available(state, target):
+            purpose = early_emulation.PURPOSE
+            found.append(Alternative(purpose, replace(request, emulate=True, etcd="")))
         nodes = replace(request, only=("nodes",), etcd="")
         found.append(Alternative("To roll back only the nodes", nodes))
     older = previous_etcd(reverted, state, may_downgrade=True)

@@ -28,7 +28,7 @@ COMMANDS: tuple[tuple[str, str, str, str], ...] = (
         "commands.run:runs_app",
         "List, pause or abort runs, or archive logs.",
     ),
-    ("Step by step", "rollback", "commands.rollback:rollback", "Show or run the nearest rollback."),
+    ("Step by step", "rollback", "commands.rollback:rollback", "Return to a previous version."),
     ("Step by step", "report", "commands.report:report", "Report on a run and its user impact."),
     ("Check", "lint", "check.lint:lint", "Find removed APIs in manifests."),
     ("Check", "check", "check.group:app", "Choose a version, scan the cluster or rehearse a plan."),

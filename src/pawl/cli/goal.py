@@ -123,11 +123,17 @@ def parse_rollback(
     pool: str,
     node: Sequence[str],
     restore: str,
+    emulate: bool,
 ) -> RollbackRequest:
     """Convert the options of `pawl rollback`. Raises ConfigError listing every problem."""
     command = "pawl rollback"
     if restore and (to or etcd or only or pool or node):
         problem = "--restore applies to the whole cluster, so omit --to, --etcd and any selection"
+        raise ConfigError(command, [problem])
+    if emulate and (
+        restore or etcd not in ("", KEEP) or pool or node or {*only} - {"control-plane"}
+    ):
+        problem = "--emulate changes only the control plane, so combine it only with --to"
         raise ConfigError(command, [problem])
     goal = parse_goal(
         to=to,
@@ -147,6 +153,7 @@ def parse_rollback(
         pool=pool,
         nodes=goal.nodes,
         snapshot=restore,
+        emulate=emulate,
     )
 
 

@@ -14,10 +14,12 @@ from rich.text import Text
 from pawl.core.model.facts.add_ons import KUBE_PROXY, release_of
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.kube.quantity import format_bytes
-from pawl.core.model.plural import counted
+from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.model.similar_findings import merge_unread
+from pawl.core.planning.early_emulation import next_steps
+from pawl.core.preflight import skew
 from pawl.core.preflight.access_gaps import access_gaps
 from pawl.output.paragraph import Paragraph
 
@@ -72,6 +74,9 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
     for component in sorted({c.component for c in state.controllers}):
         if not any(c.leader for c in state.controllers if c.component == component):
             yield component, "no instance holds its lease"
+    if early := skew.nodes_ahead_of_emulation(state):
+        problem_text = "newer than the emulated version, which the version skew policy forbids"
+        yield f"node {abbreviate(early)}", f"{problem_text}. {next_steps(state)}"
     for n in state.nodes:
         if not n.ready:
             yield f"node {n.name}", "not Ready"

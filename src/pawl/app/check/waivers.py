@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -52,26 +53,27 @@ def load_if_exists(path: Path) -> WaiverSet:
     return load(path) if path.is_file() else WaiverSet()
 
 
-def add(path: Path, waiver: waivers.Waiver, today: str) -> None:
-    """Add a waiver to a file, unless the file already contains it. `today` is an ISO date in UTC.
+def add(path: Path, added: Sequence[waivers.Waiver], today: str) -> None:
+    """Add the waivers that a file does not contain yet. `today` is an ISO date in UTC.
 
     Raises:
-        ConfigError: The waiver or the existing file is invalid. The file is unchanged.
+        ConfigError: A waiver or the existing file is invalid. The file is unchanged.
     """
     from pawl.core.adapters.yaml_append import append_entry
 
-    entry = {
-        name: getattr(waiver, name) for name in ("code", "subject", "owner", "expires", "reason")
-    }
+    names = ("code", "subject", "owner", "expires", "reason")
+    entries = {waiver: {name: getattr(waiver, name) for name in names} for waiver in added}
     try:
-        waivers.decode([entry], str(path), known_codes())
+        waivers.decode([*entries.values()], str(path), known_codes())
     except ConfigError as error:
         problems = [problem.removeprefix("waiver 1: ") for problem in error.problems]
         raise ConfigError("pawl check waive", problems) from error
-    if waiver.expires < today:
-        raise ConfigError("pawl check waive", [f"--expires {waiver.expires} is in the past"])
-    if waiver not in load_if_exists(path).by_code:
-        append_entry(path, "waivers", entry, allow_bare_list=True)
+    if (expires := min(waiver.expires for waiver in added)) < today:
+        raise ConfigError("pawl check waive", [f"--expires {expires} is in the past"])
+    existing = load_if_exists(path).by_code
+    for waiver, entry in entries.items():
+        if waiver not in existing:
+            append_entry(path, "waivers", entry, allow_bare_list=True)
 
 
 def load_acknowledgments(path: Path) -> tuple[Acknowledgement, ...]:

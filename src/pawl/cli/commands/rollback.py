@@ -27,6 +27,7 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, encode
 from pawl.core.planning import overview, render
+from pawl.core.planning.early_emulation import DRAINS_MAY_FAIL
 from pawl.core.planning.rollback import manual_restore
 from pawl.output.artifact_progress import ProgressLines
 
@@ -40,6 +41,7 @@ async def rollback(
     only: Annotated[list[str] | None, Parameter(negative=())] = None,
     pool: str = "",
     node: Nodes = None,
+    emulate: Annotated[bool, Parameter(negative=())] = False,
     restore: str = "",
     yes: Annotated[bool, Parameter(name=["--yes", "-y"], negative=())] = False,
     allow_data_loss: Annotated[bool, Parameter(negative=())] = False,
@@ -77,6 +79,9 @@ async def rollback(
         Roll back only these parts: nodes, add-ons, controllers, control-plane or etcd.
     pool
         Roll back only the nodes of this pool.
+    emulate
+        Restore the old behavior without a drain: revert the controllers, and let the API servers
+        emulate the old version. The nodes then violate the version skew policy.
     restore
         Restore the etcd snapshot that this step took, and lose all later writes. The preview lists
         the steps.
@@ -88,7 +93,14 @@ async def rollback(
         Measure the user impact, as in `pawl run`.
     """
     request = parse_rollback(
-        run, to=to, etcd=etcd, only=only or (), pool=pool, node=node or (), restore=restore
+        run,
+        to=to,
+        etcd=etcd,
+        only=only or (),
+        pool=pool,
+        node=node or (),
+        restore=restore,
+        emulate=emulate,
     )
     async with wiring.open_session(config) as session:
         with ProgressLines() as lines:
@@ -118,10 +130,13 @@ async def rollback(
             _print_stderr(f"Afterward, restore the snapshot. To review the restore:\n    {command}")
         if not yes:
             digest = rollback_plan.digest[:12]
+            is_urgent = any(f.code == DRAINS_MAY_FAIL for f in rollback_plan.findings)
+            first = [a for a in selection.alternatives if is_urgent and a.request.emulate]
             print(
+                *first,
                 f"To run this rollback:\n    {command} --yes",
                 f"To approve it separately:\n    pawl approve {digest}\n    pawl run {digest}",
-                *selection.alternatives,
+                *(a for a in selection.alternatives if a not in first),
                 sep="\n",
                 file=stream,
             )

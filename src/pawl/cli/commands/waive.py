@@ -13,6 +13,7 @@ from pawl.cli.identity import current_operator
 from pawl.cli.options import ConfigFile, Output
 from pawl.cli.tabular import document
 from pawl.core.model.dates import iso_date
+from pawl.core.model.errors import ConfigError
 from pawl.core.model.waivers import Waiver
 
 DEFAULT_DAYS = 30
@@ -26,7 +27,7 @@ def waive(
         str, Parameter(help="The subject that the finding names; shell wildcards are allowed.")
     ] = "*",
     /,
-    *,
+    *more: Annotated[str, Parameter(help="Further pairs of a code and a subject.")],
     reason: Annotated[str, Parameter(help="Why the risk is acceptable; shown in the plan.")],
     by: Annotated[str, Parameter(help="The owner of the waiver; default: the current user.")] = "",
     expires: Annotated[
@@ -52,18 +53,25 @@ def waive(
 
     now = time.time()
     path = Path(load_config(find_config(config), offline=True).findings.waivers)
-    waiver = Waiver(
-        code="PAWL-" + code.upper().removeprefix("PAWL-"),
-        subject=subject,
-        owner=by or current_operator(),
-        expires=expires or iso_date(now + DEFAULT_DAYS * 86_400),
-        reason=reason,
-    )
-    waivers.add(path, waiver, iso_date(now))
+    if len(more) % 2:
+        raise ConfigError("pawl check waive", [f"{more[-1]}: specify both a code and a subject"])
+    added = [
+        Waiver(
+            code="PAWL-" + name.upper().removeprefix("PAWL-"),
+            subject=pattern,
+            owner=by or current_operator(),
+            expires=expires or iso_date(now + DEFAULT_DAYS * 86_400),
+            reason=reason,
+        )
+        for name, pattern in ((code, subject), *zip(more[::2], more[1::2], strict=True))
+    ]
+    waivers.add(path, added, iso_date(now))
     if output == "table":
-        scope = "every subject" if subject == "*" else subject
-        print(f"Waived {waiver.code} for {scope} until {waiver.expires} in {path}.")
-        print("Run `pawl plan` again to apply the waiver, or `pawl run` to resume a rollback.")
+        for waiver in added:
+            scope = "every subject" if waiver.subject == "*" else waiver.subject
+            print(f"Waived {waiver.code} for {scope} until {waiver.expires} in {path}.")
+        print("Repeat the refused command to apply the waiver, or resume a run with `pawl run`.")
     else:
-        print(document({"file": str(path), **msgspec.to_builtins(waiver)}, output).rstrip())
+        entries = [{"file": str(path), **msgspec.to_builtins(waiver)} for waiver in added]
+        print(document(entries if more else entries[0], output).rstrip())
     return 0

@@ -3,6 +3,7 @@
 STEP_TITLES = {
     "backup-etcd": "etcd snapshot",
     "cancel-etcd-downgrade": "Cancellation of the etcd downgrade",
+    "check-node-health": "Health check of the nodes",
     "check-rollback-readiness": "Rollback readiness check",
     "converge-etcd": "etcd cluster version check",
     "defragment-etcd": "etcd defragmentation on {0.host}",

@@ -128,6 +128,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """The names of the only nodes or hosts to change, if the operator selected any."""
     confirm_nodes: bool | msgspec.UnsetType = msgspec.UNSET
     """Whether each node needs its own approval."""
+    emulate: bool | msgspec.UnsetType = msgspec.UNSET
+    """Whether a rollback only reverts the controllers and returns the API servers to emulation."""
     previous: PreviousVersions | msgspec.UnsetType = msgspec.UNSET
     """For a rollback, the versions of the add-ons and the other components."""
 
@@ -196,6 +198,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         given += [("--node", name) for name in self.nodes or ()]
         words = [word for option, value in given if value for word in (option, value)]
         words += ["--confirm-nodes"] if self.confirm_nodes else []
+        words += ["--emulate"] if self.emulate else []
         words += ["--allow-untested"] if self.allow_untested else []
         words += ["--renew-certificates"] if self.renew_certificates else []
         words += ["--defragment-etcd"] if self.defragment_etcd else []

@@ -20,6 +20,7 @@ from pawl.core.model.dates import is_iso_date
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.path_patterns import matches
+from pawl.core.model.similar_findings import merge_reasons
 
 UNWAIVABLE_PREFIXES = ("PAWL-E", "PAWL-C", "PAWL-G", "PAWL-H", "PAWL-N", "PAWL-P", "PAWL-W")
 WAIVABLE_EXCEPTIONS = (
@@ -87,10 +88,31 @@ def format_blocker(blocker: Finding) -> str:
     text = blocker.sentence()
     if not is_waivable(blocker.code):
         return text
-    # The subject comes from the cluster. It must be neither a wildcard, an option nor shell syntax.
-    pattern = re.sub(r"[*?[]|^-", r"[\g<0>]", blocker.subject)
-    command = f"pawl check waive {blocker.code} {shlex.quote(pattern)} --reason TEXT"
-    return f"{text} To accept the risk instead, run `{command}`."
+    return f"{text} To accept the risk instead, run `{_waive_command([blocker])}`."
+
+
+def format_blockers(blockers: Sequence[Finding]) -> list[str]:
+    """Return one message for each cause of these blockers, followed by a single command that waives
+    all that can be waived."""
+    causes: dict[tuple[str, str], list[Finding]] = {}
+    for blocker in blockers:
+        causes.setdefault((blocker.code, blocker.remedy), []).append(blocker)
+    messages = []
+    for (_, remedy), group in causes.items():
+        lines = (msgspec.structs.replace(each, remedy="").sentence().rstrip() for each in group)
+        messages.append("\n    ".join([*merge_reasons(lines), remedy]))
+    if waivable := [each for each in blockers if is_waivable(each.code)]:
+        codes = ", ".join(dict.fromkeys(each.code for each in waivable))
+        messages.append(f"To accept the risks of {codes} instead:\n    {_waive_command(waivable)}")
+    return messages
+
+
+def _waive_command(blockers: Sequence[Finding]) -> str:
+    words = []
+    for code, subject in dict.fromkeys((each.code, each.subject) for each in blockers):
+        # The subject comes from the cluster. It must not be a wildcard, an option or shell syntax.
+        words += [code, re.sub(r"[*?[]|^-", r"[\g<0>]", subject)]
+    return f"pawl check waive {shlex.join(words)} --reason TEXT"
 
 
 class Waivable(Protocol):

@@ -41,7 +41,7 @@ from pawl.core.planning.draft import Draft
 from pawl.core.planning.kubeadm import kubeadm_host
 from pawl.core.preflight import coredns
 from pawl.core.preflight.add_ons import Schedule
-from pawl.core.preflight.rollback_limits import serves_newer
+from pawl.core.preflight.rollback_limits import has_served_newer, serves_newer
 from pawl.core.release_data.add_on_matrix import identify, shipped
 from pawl.core.release_data.add_on_path import When
 
@@ -137,7 +137,7 @@ def are_selected(draft: Draft) -> bool:
         return True
     # kube-proxy and a cloud controller manager must not be newer than the API servers.
     has_api_servers = bool(target.kubernetes) and draft.includes("control-plane")
-    return has_api_servers and serves_newer(draft.state, Minor.parse(target.kubernetes))
+    return has_api_servers and has_served_newer(draft.state, Minor.parse(target.kubernetes))
 
 
 def roll_back_kubeadm_add_ons(draft: Draft, release: Version) -> None:
@@ -155,7 +155,7 @@ def roll_back_kubeadm_add_ons(draft: Draft, release: Version) -> None:
             # Outside a rollback, kubeadm raises an earlier patch release.
             if current > release or (draft.is_rollback and draft.target.reverts_node(current)):
                 version = str(release)
-        elif recorded or serves_newer(state, release.minor_line):
+        elif recorded or has_served_newer(state, release.minor_line):
             version = coredns.previous_version(running, release, recorded)
         if version == running:
             continue

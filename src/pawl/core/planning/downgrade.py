@@ -23,6 +23,7 @@ from pawl.core.model.version import Minor, Version
 from pawl.core.planning import add_ons, control_plane_rollback, etcd, groups, maintenance, nodes
 from pawl.core.planning.backups import back_up
 from pawl.core.planning.draft import Draft
+from pawl.core.planning.early_emulation import plan_early_emulation
 from pawl.core.planning.kubeadm import plan_kubeadm_config
 from pawl.core.planning.maintenance_steps import roll_back_containerd
 from pawl.core.preflight import interrupted, rollback_limits
@@ -32,7 +33,9 @@ from pawl.core.preflight.versions import version_of
 
 def plan_downgrade(draft: Draft) -> None:
     """Add a step for each selected component that does not have the rollback's target version."""
-    if draft.target.kubernetes:
+    if draft.target.kubernetes and draft.target.emulate:
+        plan_early_emulation(draft, Version.parse(draft.target.kubernetes))
+    elif draft.target.kubernetes:
         _kubernetes(draft, Version.parse(draft.target.kubernetes))
     else:
         _uncordon_other_nodes(draft, [])
@@ -82,7 +85,7 @@ def _kubernetes(draft: Draft, release: Version) -> None:
         if _publish_previous(draft, "control-plane", release):
             groups.plan_control_plane_groups(draft, release, soaks=is_finalized)
         return
-    if is_finalized:
+    if is_finalized and rollback_limits.serves_newer(state, release.minor_line):
         control_plane_rollback.revert_finalization(draft, release)
     control_plane_rollback.roll_back_api_servers(draft, release)
     control_plane_rollback.roll_back_controllers(draft, release)
@@ -100,7 +103,7 @@ def _blocker(draft: Draft, release: Version) -> str | None:
             f"The API servers run {max(servers)}, so the change to {release} is an upgrade. Run "
             f"`pawl upgrade --to {release}`."
         )
-    if not (draft.includes("control-plane") and rollback_limits.serves_newer(state, minor)):
+    if not (draft.includes("control-plane") and rollback_limits.has_served_newer(state, minor)):
         return None
     if blocker := rollback_limits.downgrade_blocker(state, minor):
         return blocker

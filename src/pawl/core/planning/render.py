@@ -48,7 +48,7 @@ PHASES: dict[Phase, str] = {
 MAX_SIMILAR_STEPS, SHOWN_SIMILAR_STEPS = 12, 4
 """If a plan has more than `MAX_SIMILAR_STEPS` similar steps in a row, its text output shows only
 the first `SHOWN_SIMILAR_STEPS` of them."""
-NOT_READINESS_CODES = ("PAWL-B009", "PAWL-B010", "PAWL-C029", "PAWL-U020", "PAWL-U021", "PAWL-W")
+NOT_READINESS_CODES = ("PAWL-B009", "PAWL-B01", "PAWL-C029", "PAWL-U020", "PAWL-U021", "PAWL-W")
 """The code prefixes of the findings that describe a rollback's effects instead of its readiness."""
 
 
@@ -83,6 +83,8 @@ def describe_target(plan: Plan) -> str:
         parts.append("certificate renewal")
     if t.defragment_etcd:
         parts.append("etcd defragmentation")
+    if t.emulate:
+        parts.append("by emulation")
     if t.only:
         parts.append(f"only {', '.join(t.only)}")
     parts += [abbreviate(t.selection, 5)] if t.selection else []

@@ -14,6 +14,9 @@ The planner also checks that an approval precedes each irreversible step (`commi
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
+from pawl.core.model.actions import EmulateApiServer
 from pawl.core.model.actions.action import Action
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Target
@@ -47,6 +50,8 @@ def violations(state: ClusterState) -> tuple[str, ...]:
 def broken_by(action: Action, state: ClusterState) -> tuple[str, ...]:
     """Return the safety rules that an action would newly violate, either while it runs or after it
     completes."""
+    if isinstance(action, EmulateApiServer) and action.before_nodes:
+        state = replace(state, nodes=())
     moments = (action.during(state), action.after(state))
     found = [v for moment in moments if moment is not state for v in violations(moment)]
     before = set(violations(state) if found else ())

@@ -36,6 +36,17 @@ def serves_newer(state: ClusterState, minor: Minor) -> bool:
     return any(served > minor for served in served_minors(state).values())
 
 
+def has_served_newer(state: ClusterState, minor: Minor) -> bool:
+    """Like `serves_newer`, but also true if the API servers have returned to emulation before the
+    kubelets or kubeadm-config, which an upgrade changes only after finalization."""
+    if serves_newer(state, minor):
+        return True
+    if all(version.minor_line <= minor for version in api_server_versions(state)):
+        return False
+    later = [state.kubeadm_version] if state.kubeadm_version else [n.kubelet for n in state.nodes]
+    return any((minor_of(version or "") or minor) > minor for version in later)
+
+
 def is_canary_stage(state: ClusterState, minor: Minor) -> bool:
     """Return whether only a canary API server has moved past `minor`."""
     served = served_minors(state)
@@ -49,7 +60,7 @@ def is_canary_stage(state: ClusterState, minor: Minor) -> bool:
 
 def is_finalized(state: ClusterState, minor: Minor) -> bool:
     """Return whether a return to `minor` needs the readiness check."""
-    return serves_newer(state, minor) and not is_canary_stage(state, minor)
+    return has_served_newer(state, minor) and not is_canary_stage(state, minor)
 
 
 def downgrade_blocker(state: ClusterState, minor: Minor) -> str | None:

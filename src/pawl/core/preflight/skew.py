@@ -153,6 +153,21 @@ def skew_violations(state: ClusterState, *, grouped: bool = False) -> tuple[str,
     return tuple(found)
 
 
+def nodes_ahead_of_emulation(state: ClusterState) -> list[str]:
+    """Return the nodes whose kubelet is newer than an API server's emulated version, but not newer
+    than its binary."""
+    ranges = {
+        (effective_api_server_minor(a, state), minor_of(a.version or "")) for a in state.api_servers
+    }
+    emulating = [(low, high) for low, high in ranges if low and high and low < high]
+    return [
+        node.name
+        for node in (state.nodes if emulating else ())
+        if (minor := minor_of(node.kubelet or ""))
+        and any(low < minor <= high for low, high in emulating)
+    ]
+
+
 def _controller_sentence(c: Controller, minor: Minor, oldest: Minor, newest: Minor) -> str:
     if minor > oldest:
         return f"{c.component} on {c.host} is {minor}, newer than the oldest API server ({oldest})."

@@ -55,9 +55,9 @@ def render_runbook(plan: Plan, find_owner: OwnerLookup, kubectl: Minor | None) -
         blocks += _phase(steps, digest)
     blocks += [
         "## Rollback",
-        "Pause the run, review the available rollback paths, and run the nearest one. If a path "
-        "requires an etcd restore, `pawl rollback` also needs `--allow-data-loss`.",
-        _shell("pawl runs pause", "pawl rollback", "pawl rollback --yes"),
+        "Pause the run, and preview the rollback. The preview prints the command that runs it, and "
+        "the alternatives.",
+        _shell("pawl runs pause", "pawl rollback"),
         "## After the run",
         "Attach the report to the change ticket.",
         _shell("pawl report"),

@@ -12,6 +12,7 @@ from pawl.core.model.events import RegressionsFound
 from pawl.core.model.outages import Regression
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.run_state import APPLICATION_HEALTH
+from pawl.core.planning import early_emulation
 
 POLL_SECONDS = 1.0
 RECOVERY_SECONDS = 360.0
@@ -83,6 +84,8 @@ def pause_for(
     if len(regressions) > MAX_DESCRIBED:
         lines.append(f"{len(regressions) - MAX_DESCRIBED} more are affected.")
     details = "".join(f"  - {line}\n" for line in lines)
+    if before_drain and early_emulation.is_available(ctx.state, ctx.plan.target):
+        details += f"{early_emulation.PURPOSE}:\n    {early_emulation.command(ctx.plan.target)}\n"
     summary = (
         f"A check before the drain failed:\n{details}To end the run, use `pawl runs abort`."
         if before_drain

@@ -44,7 +44,7 @@ from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.config import Config
 from pawl.core.model.similar_findings import describe_unread
 from pawl.core.model.version import Version
-from pawl.core.model.waivers import format_blocker
+from pawl.core.model.waivers import format_blockers
 from pawl.core.planning.omissions import describe_omissions
 from pawl.core.planning.planner import remaining_steps
 from pawl.core.planning.rollback.target import RollbackRequest
@@ -123,7 +123,7 @@ async def check_rollback_readiness(action: CheckRollbackReadiness, ctx: Context)
     """Check the objects again, because the rollback of the nodes can take hours."""
     found = await ctx.ports.rollback_findings(ctx.state, Version.parse(ctx.plan.target.kubernetes))
     if blockers := [each for each in found if not ctx.accepts(each)]:
-        details = "\n".join(f"  - {format_blocker(each)}" for each in blockers)
+        details = "\n".join(f"  - {message}" for message in format_blockers(blockers))
         raise StepFailed(f"the cluster is no longer ready for the rollback:\n{details}")
     return "no new findings"
 
@@ -497,7 +497,9 @@ async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | No
     drained = [b.name for b in state.balancer if b.admin != "ready"]
     if drained:
         return f"API server {', '.join(drained)} is not back in the load balancer."
-    if broken := invariants.violations(state):
+    early = set(skew.nodes_ahead_of_emulation(state))  # The operator has chosen `--emulate`.
+    others = tuple(node for node in state.nodes if node.name not in early)
+    if broken := invariants.violations(msgspec.structs.replace(state, nodes=others)):
         return f"the cluster violates an invariant: {' '.join(broken)}"
     return None
 
@@ -536,11 +538,4 @@ def _planning_command(plan: Plan) -> str:
     target = plan.target
     if not plan.origin:
         return target.command
-    return RollbackRequest(
-        run=plan.origin.run,
-        kubernetes=target.kubernetes,
-        etcd=target.etcd,
-        only=target.only,
-        pool=target.pool,
-        nodes=target.nodes or (),
-    ).command
+    return RollbackRequest.for_target(target, plan.origin.run).command

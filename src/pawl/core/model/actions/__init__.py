@@ -22,6 +22,7 @@ from pawl.core.model.actions.api_server import (
 from pawl.core.model.actions.backup import BackupEtcd
 from pawl.core.model.actions.certificates import RenewCertificates
 from pawl.core.model.actions.checkpoints import (
+    CheckNodeHealth,
     CheckRollbackReadiness,
     PointOfNoReturn,
     Preflight,
@@ -56,6 +57,7 @@ AnyAction = (
     | StageBinaries
     | StageImages
     | SyncKubeadmConfig
+    | CheckNodeHealth
     | CheckRollbackReadiness
     | MigrateKubeletConfig
     | BackupEtcd

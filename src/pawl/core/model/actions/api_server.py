@@ -122,11 +122,15 @@ class FinalizeApiServer(ApiServerAction, frozen=True, kw_only=True, tag="finaliz
 
 
 class EmulateApiServer(ApiServerAction, frozen=True, kw_only=True, tag="emulate-api-server"):
-    """Revert the finalization of an API server: restart it with `--emulated-version`."""
+    """Revert the finalization of an API server: restart it with `--emulated-version`.
+
+    `before_nodes` is set if the operator has accepted that the nodes are then too new.
+    """
 
     host: Name
     target: VersionText
     emulate: OptionalVersion
+    before_nodes: bool = False
 
     @property
     def source(self) -> str:

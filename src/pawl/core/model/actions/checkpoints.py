@@ -26,6 +26,17 @@ class CheckRollbackReadiness(Action, frozen=True, kw_only=True, tag="check-rollb
     NON_DISRUPTIVE = True
 
 
+class CheckNodeHealth(Action, frozen=True, kw_only=True, tag="check-node-health"):
+    """Check that `nodes` are still Ready, and that at most `unready_proxies` pods of kube-proxy are
+    not. That number is None if kube-proxy is not a DaemonSet."""
+
+    SECONDS = 0.5
+    NON_DISRUPTIVE = True
+
+    nodes: tuple[Name, ...]
+    unready_proxies: int | None
+
+
 class CheckpointCondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A condition on the running component versions that must hold when a soak or approval step
     starts and when it ends.

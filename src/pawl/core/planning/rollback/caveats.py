@@ -14,6 +14,7 @@ from pawl.core.model.plan import Origin
 from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.model.version import Version
 from pawl.core.model.version_table import KUBEADM_COREDNS
+from pawl.core.planning import early_emulation
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.rollback.paths import describe_best_effort
 from pawl.core.preflight import coredns, rollback_limits
@@ -25,6 +26,7 @@ def warnings(draft: Draft, state: ClusterState, origin: Origin) -> Iterator[Find
     """Yield the warnings for a finished draft. `state` is the cluster before its first step."""
     if draft.target.kubernetes and draft.includes("control-plane"):
         yield from _downgrade_warnings(Version.parse(draft.target.kubernetes), state, origin)
+    yield from early_emulation.warnings(draft, state)
     yield from _kept_versions(draft)
     yield from _drain_warnings(draft)
     yield from downgrade_flag_warnings(state, draft.target.etcd)
@@ -34,7 +36,7 @@ def warnings(draft: Draft, state: ClusterState, origin: Origin) -> Iterator[Find
 
 def _downgrade_warnings(release: Version, state: ClusterState, origin: Origin) -> Iterator[Finding]:
     minor = release.minor_line
-    if not rollback_limits.serves_newer(state, minor):
+    if not rollback_limits.has_served_newer(state, minor):
         return
     if rollback_limits.is_canary_stage(state, minor):
         remedy = "If the old binary fails, restore the etcd snapshot from before the canary."

@@ -30,6 +30,7 @@ class RollbackRequest(Struct, frozen=True, kw_only=True):
         kubernetes: A release or a minor version.
         etcd: A release, a minor version or "keep".
         snapshot: The ID of the step that took the etcd snapshot to restore.
+        emulate: See `Target.emulate`.
     """
 
     run: str = ""
@@ -39,6 +40,20 @@ class RollbackRequest(Struct, frozen=True, kw_only=True):
     pool: str = ""
     nodes: tuple[str, ...] = ()
     snapshot: str = ""
+    emulate: bool = False
+
+    @classmethod
+    def for_target(cls, target: Target, run: str = "") -> RollbackRequest:
+        """Return the request that selects the target of an existing plan again."""
+        return cls(
+            run=run,
+            kubernetes=target.kubernetes,
+            etcd=target.etcd or KEEP,
+            only=target.only,
+            pool=target.pool,
+            nodes=target.nodes or (),
+            emulate=bool(target.emulate),
+        )
 
     @property
     def names_version(self) -> bool:
@@ -53,6 +68,7 @@ class RollbackRequest(Struct, frozen=True, kw_only=True):
             only=self.only,
             pool=self.pool,
             nodes=self.nodes,
+            emulate=self.emulate,
         ).options
         restore = self.snapshot and f"--restore {self.snapshot}"
         return " ".join(filter(None, ("pawl rollback", self.run, options, restore)))
@@ -92,6 +108,11 @@ def choose_target(
     if release and not (record and record.only):
         since = _since(Version.parse(release), history)
         reverted = [r for r in history if r in since or r is record]
+    if request.emulate:
+        unchanged = PreviousVersions()
+        return Target(
+            kubernetes=release, only=("control-plane",), emulate=True, previous=unchanged
+        ), reverted
 
     etcd_release = ""
     if request.etcd != KEEP and (not only or "etcd" in only):

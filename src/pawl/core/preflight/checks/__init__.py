@@ -72,6 +72,8 @@ CODES: dict[str, str] = {
     "PAWL-B008": "a running component would not restart in a rollback",
     "PAWL-B009": "pawl has no record of the upgrade",
     "PAWL-B010": "a rollback keeps a component's version",
+    "PAWL-B011": "the nodes will be newer than the emulated version",
+    "PAWL-B012": "a rollback's drains may not work",
     "PAWL-C029": "the rollback is best effort",
     "PAWL-G012": "a template would skip an intermediate version",
     "PAWL-P001": "the target cannot be reached as requested",
