@@ -45,7 +45,7 @@ class Environment:
         self.groups, config = self.cluster.world.groups, self.cluster.config
         self._own_plans: set[str] = set()
         self._jobs = count()
-        waivers.add(at / "waivers.yaml", SKEW_WAIVER, "2026-01-01")
+        waivers.add(at / "waivers.yaml", [SKEW_WAIVER], "2026-01-01")
         self.cluster.config = replace(
             config,
             findings=replace(config.findings, waivers=str(at / "waivers.yaml")),

@@ -119,7 +119,7 @@ async def test_comment_lists_readiness_findings_that_block_until_waived(tmp_path
         expires="2099-01-01",
         reason="unused",
     )
-    waivers.add(file, waiver, "2026-01-01")
+    waivers.add(file, [waiver], "2026-01-01")
     comment = render_comment(await propose(dev.repo.session("dev", dev.cluster), "dev"))
     assert all(text in comment for text in ("readiness: 1 finding", "DeviceClass gpu"))
     assert await dev.job() == {"1.33.4"}

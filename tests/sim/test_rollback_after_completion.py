@@ -298,7 +298,7 @@ async def test_host_problems_block_only_an_unsafe_restart_after_finalization() -
     with pytest.raises(Refused, match="PAWL-H004"):
         await rollback_plan(cluster)
     cluster.world.hosts["cp-1"].certificates = {"/pki/apiserver.crt": cluster.world.now - 1}
-    with pytest.raises(Refused, match=r"has expired.*pawl check waive PAWL-B008"):
+    with pytest.raises(Refused, match=r"(?s)has expired.*pawl check waive PAWL-B008"):
         await rollback_plan(cluster)
     patch = await rollback_plan(cluster, "patch")
     assert {f.code for f in patch.findings if not f.is_blocking} == {"PAWL-H003", "PAWL-H004"}
@@ -340,5 +340,5 @@ async def test_new_feature_gate_in_the_kubelet_config_map_blocks_the_rollback() 
 
     session: Any = cluster.session()
     session.api_facts = api_facts
-    with pytest.raises(Refused, match=r"B004.*gate ImageVolume.*new nodes will fail to join"):
+    with pytest.raises(Refused, match=r"(?s)B004.*gate ImageVolume.*new nodes will fail to join"):
         await find_rollback(session, RollbackRequest(run=RUN))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
@@ -9,18 +10,22 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.check import waivers
+from pawl.app.rollback_rehearsal import RollbackRehearsal
 from pawl.app.rollback_selection import find_rollback
 from pawl.check.adapters.rollback import check_objects
 from pawl.check.rollback.objects import ObjectCheck
 from pawl.check.rollback.versions import Downgrade
 from pawl.core.model.errors import ConfigError, Refused, Unreachable
+from pawl.core.model.findings import Finding, finding
 from pawl.core.model.plan import Plan, Target
+from pawl.core.model.rehearsal import Rehearsal, Verdict
 from pawl.core.model.waivers import Waiver
 from pawl.core.planning import overview, render
 from pawl.core.planning.rollback.target import RollbackRequest
 from pawl.core.release_data.store import default_release_data
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.compat_sources import FixedObjects
+from support.sim.drill import NEW, OLD, Drill
 from support.sim.harness import RUN, build_plan, run_plan, virtual
 from support.sim.rollback import FAST_POLICY
 
@@ -64,9 +69,9 @@ async def test_findings_block_the_plan_and_later_ones_stop_the_run(tmp_path: Pat
         await find_rollback(session, RollbackRequest(run=RUN))
 
     cluster.world.manifests += [device_class(f"gpu{number}") for number in range(6)]
-    with pytest.raises(Refused, match=r"B002 DeviceClass gpu5: .* Owner: ml\..*pawl check waive"):
+    with pytest.raises(Refused, match=r"(?s)B002 DeviceClass gpu5: .* Owner: ml\..*pawl check waive"):
         await rollback_plan()
-    waivers.add(file, WAIVER, "2000-01-01")
+    waivers.add(file, [WAIVER], "2000-01-01")
     plan = await rollback_plan()
     assert plan.waivers == (WAIVER,)
     assert render.rollback_readiness(replace(plan, skipped_checks=())) == "6 findings"
@@ -82,7 +87,7 @@ async def test_findings_block_the_plan_and_later_ones_stop_the_run(tmp_path: Pat
 
 def test_data_loss_cannot_be_waived(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="cannot be waived"):
-        waivers.add(tmp_path / "waivers.yaml", replace(WAIVER, code="PAWL-B001"), "2000-01-01")
+        waivers.add(tmp_path / "waivers.yaml", [replace(WAIVER, code="PAWL-B001")], "2000-01-01")
 
 
 @virtual
@@ -96,3 +101,61 @@ async def test_unreadable_resource_blocks_the_rollback() -> None:
     check = ObjectCheck(Downgrade(default_release_data(), "1.34", "1.33"))
     (found,) = await check_objects(Unavailable(), check)
     assert (found.code, found.subject, found.is_blocking) == ("PAWL-B006", "resource pods", True)
+
+
+@virtual
+async def test_one_command_accepts_the_listed_findings_and_no_others() -> None:
+    drill = Drill(kubernetes=NEW, etcd=1, control_planes=1, workers=1, workloads=False)
+    drill.world.manifests += [device_class(name) for name in ("gpu", "nic*", "fpga")]
+    assert await drill.pawl(f"rollback --to {OLD}") == 2
+    assert drill.out.count("Check that nothing depends on the object") == 1
+    (command,) = re.findall(r"pawl (check waive .*)", drill.out)
+    assert await drill.pawl(f"{command} --expires 2999-01-01") == 0
+    assert await drill.pawl(f"rollback --to {OLD}") == 0
+    drill.world.manifests.append(device_class("nic2"))
+    assert await drill.pawl(f"rollback --to {OLD}") == 2
+
+
+@virtual
+async def test_rehearsal_is_reused_only_locally_and_for_unchanged_objects() -> None:
+    cluster = SimCluster(kubernetes=NEW, workers=1, workloads=False)
+    session, request = cluster.session(), RollbackRequest(kubernetes=OLD)
+    plan = (await find_rollback(session, request)).plan
+    assert plan is not None
+    assert plan.skipped_checks
+
+    async def rehearsal(at: Any) -> RollbackRehearsal:
+        state, readings = cluster.state(), await at.read_host_usage()
+        objects = ObjectCheck(Downgrade(default_release_data(), "1.34", "1.33", []))
+        await check_objects(at.object_source(state, "cp-1"), objects)
+        return RollbackRehearsal(at, plan, state, readings, objects)
+
+    (await rehearsal(session)).store(Rehearsal(verdict=Verdict.PASSED))
+    again = (await find_rollback(session, request, is_preview=False)).plan
+    assert again is not None
+    assert again.skipped_checks == ()
+    assert (await rehearsal(cluster.session("other"))).earlier_result() is None
+    cluster.world.manifests.append(device_class("new"))
+    assert (await rehearsal(session)).earlier_result() is None
+    cluster.world.manifests.pop()
+    await session.clock.sleep(3601)
+    assert (await rehearsal(session)).earlier_result() is None
+
+
+@virtual
+async def test_immediate_rollback_rehearses_just_before_the_api_servers() -> None:
+    cluster = SimCluster(kubernetes=NEW, workers=1, workloads=False)
+    session: Any = cluster.session()
+    session.sandbox_blocker = lambda: None
+    plan = (await find_rollback(session, RollbackRequest(kubernetes=OLD), is_preview=False)).plan
+    assert plan is not None
+    assert plan.step(f"rollback/control-plane/{OLD}/readiness").action.rehearse
+
+    async def fail(_: object, rollback: Plan, *, rehearse: bool) -> tuple[list[Finding], str]:
+        return [finding("B007", "Deployment shop/web", "cannot create pods.", "")] * rehearse, ""
+
+    session.rollback_findings = fail
+    assert "PAWL-B007" in (await run_plan(cluster, plan, session=session)).why
+    state = cluster.state()
+    assert {c.version for c in state.controllers} == {OLD}
+    assert {a.emulation_version for a in state.api_servers} == {"1.34"}

@@ -39,10 +39,12 @@ async def plan_for_target(
     origin: Origin,
     report: ProgressCallback = ignore_progress,
     restored: RestoredVersions | None = None,
+    *,
+    is_preview: bool = True,
 ) -> Plan | None:
     """Return the rollback plan for a target, or None if the cluster has reached it.
 
-    `report` receives the progress of the readiness checks. See `planner.plan_rollback` for the
+    See `with_readiness` for `report` and `is_preview`, and `planner.plan_rollback` for the
     other arguments.
 
     Raises:
@@ -70,7 +72,7 @@ async def plan_for_target(
     await require_publishable(state, plan, cluster.templates)
     plan = await with_rollback_checksums(plan, state, cluster.artifacts, cluster.runtime)
     if plan.origin and plan.origin.from_minor:
-        return await with_readiness(cluster, plan, state, report)
+        return await with_readiness(cluster, plan, state, report, is_preview=is_preview)
     warnings = rollback_preflight(plan, state, cluster.config)
     return replace(plan, findings=(*plan.findings, *warnings)).with_digest()
 

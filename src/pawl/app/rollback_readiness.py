@@ -17,7 +17,7 @@ from pawl.app.check.release_data import load_addon_table, release_data_for
 from pawl.app.check.waivers import load_if_exists
 from pawl.app.cluster import Cluster
 from pawl.app.plan import skipped_checks
-from pawl.app.rehearse import rehearse_rollback
+from pawl.app.rollback_rehearsal import RollbackRehearsal
 from pawl.check.adapters.rollback import check_objects, find_downgrade, unread_source
 from pawl.check.inventory.facts import InventoryFacts
 from pawl.check.ports.scan import AuditLogs
@@ -25,11 +25,13 @@ from pawl.check.rollback.components import add_on_findings, new_settings
 from pawl.check.rollback.objects import ObjectCheck
 from pawl.check.rollback.versions import Downgrade
 from pawl.core.model import waivers
+from pawl.core.model.actions import CheckRollbackReadiness
 from pawl.core.model.dates import iso_date
-from pawl.core.model.errors import ArtifactError, PawlError, Refused
+from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding, Location, Subject, finding
-from pawl.core.model.plan import Plan, SkippedCheck
+from pawl.core.model.plan import Plan, SkippedCheck, Step
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback, ignore_progress
@@ -38,9 +40,17 @@ from pawl.core.preflight.removed import ComponentUpgrade
 from pawl.core.preflight.rollback_checks import rollback_preflight
 from pawl.core.report.runbook import OwnerLookup
 
+REHEARSAL_SECONDS = 105.0
+"""The duration of a rollback's rehearsal for a test cluster, on two cores."""
+
 
 async def with_readiness(
-    cluster: Cluster, plan: Plan, state: ClusterState, report: ProgressCallback = ignore_progress
+    cluster: Cluster,
+    plan: Plan,
+    state: ClusterState,
+    report: ProgressCallback = ignore_progress,
+    *,
+    is_preview: bool = True,
 ) -> Plan:
     """Return a plan that lowers the API servers' minor version, with its readiness findings.
 
@@ -48,6 +58,7 @@ async def with_readiness(
         plan: The rollback plan. Its target is the old Kubernetes release.
         state: The cluster state from which the plan was made.
         report: Receives the progress of the checks and the rehearsal.
+        is_preview: If false, the plan starts now, so a later step rehearses it if possible.
 
     Raises:
         Refused: A blocker has no waiver. The error lists all such blockers.
@@ -75,18 +86,19 @@ async def with_readiness(
         found += (unread_source(each.source, each.why) for each in facts.unread)
         addons = load_addon_table(config.findings.addons)
         found += add_on_findings(facts, addons, new, old, _reverted_add_ons(plan, state))
-    try:
-        rehearsal = await rehearse_rollback(cluster, plan, state, readings, downgrade, report)
-        found += rehearsal.findings
-        reason = rehearsal.reason
-    except PawlError as error:
-        reason = " ".join(str(error).split())
-        if not isinstance(error, ArtifactError):  # Without binaries, no rehearsal can run here.
-            found.append(unread_source("rehearsal result", reason))
+    accepted = load_if_exists(Path(config.findings.waivers)).by_code
+    rehearsal, reason = RollbackRehearsal(cluster, plan, state, readings, objects), ""
+    may_wait = not (is_preview or rehearsal.earlier_result() or cluster.sandbox_blocker())
+    if plan.target.emulate:
+        reason = "it precedes the old API server binary, which this plan does not start"
+    elif may_wait and any(isinstance(s.action, CheckRollbackReadiness) for s in plan.steps):
+        plan = replace(plan, steps=tuple(map(_with_rehearsal, plan.steps)))
+    else:
+        rehearsed, reason = await rehearsal.findings(accepted, report)
+        found += rehearsed
     skipped |= {"rehearsal of the rollback": reason.rstrip(".")} if reason else {}
 
     lookup = owner_lookup(facts, load_ownership(config.findings.owners))
-    accepted = load_if_exists(Path(config.findings.waivers)).by_code
     owned = sorted(_with_owners(found, objects, lookup), key=lambda f: (f.severity.rank, f.code))
     marked, used, _, _ = waivers.mark(owned, accepted, iso_date(state.taken_at))
     if blockers := [each for each in marked if each.is_blocking]:
@@ -98,6 +110,32 @@ async def with_readiness(
         waivers=tuple(sorted({*plan.waivers, *used})),
         skipped_checks=(*plan.skipped_checks, *gaps),
     ).with_digest()
+
+
+def _with_rehearsal(step: Step) -> Step:
+    if not isinstance(step.action, CheckRollbackReadiness):
+        return step
+    why = f"{step.why} Rehearses the old API server on an etcd snapshot."
+    return replace(
+        step, action=CheckRollbackReadiness(rehearse=True), why=why, seconds=REHEARSAL_SECONDS
+    )
+
+
+async def check_again(
+    cluster: Cluster, plan: Plan, state: ClusterState, *, rehearse: bool
+) -> tuple[list[Finding], str]:
+    """Check the objects during a rollback. See `ClusterPorts.rollback_findings`."""
+    config, old = cluster.config, Version.parse(plan.target.kubernetes)
+    readings = [r for r in await cluster.read_host_usage() if state.host(r.use.host)]
+    host, _, downgrade = find_downgrade(release_data_for(config), state, readings, old)
+    objects = ObjectCheck(downgrade)
+    found = await check_objects(cluster.object_source(state, host), objects)
+    if not rehearse:
+        return found, ""
+    accepted = load_if_exists(Path(config.findings.waivers)).by_code
+    rehearsal = RollbackRehearsal(cluster, plan, state, readings, objects)
+    rehearsed, reason = await rehearsal.findings(accepted)
+    return [*found, *rehearsed], reason
 
 
 async def _check_settings(
@@ -151,7 +189,13 @@ def _reverted_add_ons(plan: Plan, state: ClusterState) -> set[str]:
     after = state
     for step in plan.steps:
         after = step.action.after(after)
-    reverted = [each for each in state.add_ons if after.add_on(each.workload) != each]
+    # PAWL-B011 covers the add-ons that stay new until the rest of the rollback.
+    reverted = [
+        each
+        for each in state.add_ons
+        if (plan.target.emulate and each.workload in KUBEADM_ADD_ONS)
+        or after.add_on(each.workload) != each
+    ]
     return {name for a in reverted for name in (a.helm.workloads if a.helm else (a.workload,))}
 
 

@@ -66,7 +66,7 @@ async def find_rollback(
     request: RollbackRequest = LATEST,
     report: ProgressCallback = ignore_progress,
     *,
-    may_guess: bool = True,
+    is_preview: bool = True,
 ) -> RollbackSelection:
     """Plan a rollback and save the plan in the journal, without running it.
 
@@ -74,7 +74,7 @@ async def find_rollback(
         cluster: The cluster to roll back.
         request: The target and the parts to roll back.
         report: Receives the progress of the readiness checks.
-        may_guess: Whether the operator reviews the plan before it runs. If not, the request must
+        is_preview: Whether the operator reviews the plan before it runs. If not, the request must
             name its target, except to revert an unfinished upgrade in this journal.
 
     Raises:
@@ -83,7 +83,7 @@ async def find_rollback(
     """
     check_free(cluster.lock)
     history = await read_history(cluster, request.run)
-    selection = await select_rollback(cluster, history, request, report, may_guess=may_guess)
+    selection = await select_rollback(cluster, history, request, report, is_preview=is_preview)
     if selection.plan:
         cluster.journal.save_plan(selection.plan)
     elif not selection.restore and (view := history.unfinished):
@@ -101,7 +101,7 @@ async def select_rollback(
     request: RollbackRequest,
     report: ProgressCallback = ignore_progress,
     *,
-    may_guess: bool = True,
+    is_preview: bool = True,
 ) -> RollbackSelection:
     """Return the result of `find_rollback` for a known history, without storing anything."""
     state = history.state
@@ -119,7 +119,7 @@ async def select_rollback(
             and (choose_target(by_version, history.upgrades, state, newest)[0] == target)
         )
         explicit = by_version if is_same or not run else replace(request, run=run)
-        if not (may_guess or _is_unambiguous(cluster, state, target, record)):
+        if not (is_preview or _is_unambiguous(cluster, state, target, record)):
             reason = (
                 "PAWL-P008 This journal has no unfinished upgrade that explains the cluster's "
                 "versions, so --yes needs --to or a run ID. To preview the likely target:\n    "
@@ -140,7 +140,7 @@ async def select_rollback(
             remedy = f"To attempt it regardless:\n    pawl rollback --to {target.kubernetes}"
             raise Refused([f"PAWL-P008 {failure} {remedy}"])
         target = _without_reached_parts(target, history, run)
-        plan = await plan_for_target(cluster, state, target, origin, report)
+        plan = await plan_for_target(cluster, state, target, origin, report, is_preview=is_preview)
     except Refused as refused:
         raise Refused([*refused.reasons, *map(str, alternatives)], refused.blockers) from None
     if plan and history.stored.damaged:

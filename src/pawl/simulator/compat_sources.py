@@ -17,6 +17,7 @@ from pawl.check.scan.storage_versions import AtRiskResource
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.host_config import FlagRejection, FlagUse, HostUse
 from pawl.core.model.findings import Finding
+from pawl.core.model.plan import Plan
 from pawl.core.model.version import Version
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.release_data.rows import Api
@@ -105,10 +106,13 @@ class CompatibleCluster:
     def object_source(self, state: ClusterState, host: str) -> FixedObjects:
         return FixedObjects(self._world.manifests)
 
-    async def rollback_findings(self, state: ClusterState, old: Version) -> list[Finding]:
-        data = default_release_data()
+    async def rollback_findings(
+        self, state: ClusterState, plan: Plan, *, rehearse: bool
+    ) -> tuple[list[Finding], str]:
+        data, old = default_release_data(), Version.parse(plan.target.kubernetes)
         host, _, downgrade = find_downgrade(data, state, await self.read_host_usage(), old)
-        return await check_objects(self.object_source(state, host), ObjectCheck(downgrade))
+        found = await check_objects(self.object_source(state, host), ObjectCheck(downgrade))
+        return found, (rehearse and self.sandbox_blocker()) or ""
 
     def sandbox_blocker(self) -> str | None:
         return "the cluster is simulated"

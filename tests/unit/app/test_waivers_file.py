@@ -30,7 +30,7 @@ def test_waivers_and_acknowledgments_are_added_in_any_order(tmp_path: Path, text
     accepted = [Waiver(code="PAWL-H019", owner=by, expires=TODAY, reason="x") for by in "ab"]
     for note, waiver in 2 * [*zip(notes, accepted, strict=True)]:
         waivers.acknowledge(file, note)
-        waivers.add(file, waiver, TODAY)
+        waivers.add(file, [waiver], TODAY)
     assert list(waivers.load_acknowledgments(file)) == notes
     assert list(waivers.load(file).by_code) == accepted
     assert ("# Notes\nacknowledgments" in file.read_text()) == ("# Notes" in text)

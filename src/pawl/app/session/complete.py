@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from pawl.app.session.apis import ApiSession
+from pawl.core.model.plan import Plan
 
 if TYPE_CHECKING:
     from pawl.app.factories.measuring import MetricsWiring
@@ -16,7 +17,6 @@ if TYPE_CHECKING:
     from pawl.core.model.facts.cluster import ClusterState
     from pawl.core.model.facts.host_config import HostUse
     from pawl.core.model.findings import Finding
-    from pawl.core.model.version import Version
     from pawl.core.model.waivers import Waiver
     from pawl.core.ports.balancer import Balancer
     from pawl.core.ports.inuse import HostConfigSnapshot
@@ -104,14 +104,12 @@ class Session(ApiSession):
 
         return sources.object_source(self, state, host)
 
-    async def rollback_findings(self, state: ClusterState, old: Version) -> list[Finding]:
-        from pawl.app.check.release_data import release_data_for
-        from pawl.check.adapters.rollback import check_objects, find_downgrade
-        from pawl.check.rollback.objects import ObjectCheck
+    async def rollback_findings(
+        self, state: ClusterState, plan: Plan, *, rehearse: bool
+    ) -> tuple[list[Finding], str]:
+        from pawl.app.rollback_readiness import check_again
 
-        data = release_data_for(self.config)
-        host, _, downgrade = find_downgrade(data, state, await self.read_host_usage(), old)
-        return await check_objects(self.object_source(state, host), ObjectCheck(downgrade))
+        return await check_again(self, plan, state, rehearse=rehearse)
 
     def sandbox_blocker(self) -> str | None:
         from pawl.rehearsal.launcher import sandbox_blocker

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from pawl.check.ownership import owner_of
@@ -29,6 +31,7 @@ class ObjectCheck:
         owners: The owner that each object names in its annotations or labels.
         writers: The field managers of each object, other than the control plane.
         at_risk: The resources whose storage version must be read from etcd, by name.
+        checksums: A checksum of each object that a client wrote, without its status and metadata.
     """
 
     def __init__(self, downgrade: Downgrade) -> None:
@@ -39,6 +42,7 @@ class ObjectCheck:
         self.owners: dict[str, str] = {}
         self.writers: dict[str, str] = {}
         self.at_risk: dict[str, AtRiskResource] = {}
+        self.checksums: set[bytes] = set()
 
     def add(self, versions: Sequence[Api], api: Api, item: dict[str, Any]) -> None:
         """Evaluate an object that was read as `api`, which is one of its resource's `versions`."""
@@ -58,6 +62,9 @@ class ObjectCheck:
             else:
                 self._controllers[subject] = controller
         elif not is_system_object(item):
+            content = {key: item[key] for key in item.keys() - {"metadata", "status"}}
+            encoded = msgspec.json.encode((str(subject), content), order="sorted")
+            self.checksums.add(hashlib.sha256(encoded).digest())
             managers = {entry.get("manager", "") for entry in client_writes(item)}
             self.writers[str(subject)] = ", ".join(sorted(managers))
             self.owners[str(subject)] = owner_of(

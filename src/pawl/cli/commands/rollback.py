@@ -104,7 +104,7 @@ async def rollback(
     )
     async with wiring.open_session(config) as session:
         with ProgressLines() as lines:
-            selection = await find_rollback(session, request, lines, may_guess=not yes)
+            selection = await find_rollback(session, request, lines, is_preview=not yes)
         rollback_plan, command = selection.plan, selection.request.command
         if found := selection.restore:
             if not (yes and allow_data_loss) or found.manual_steps:

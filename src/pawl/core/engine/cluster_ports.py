@@ -13,8 +13,8 @@ from typing import Protocol
 from pawl.core.engine.lease_watch import LeaseWatch
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding
+from pawl.core.model.plan import Plan
 from pawl.core.model.settings.config import Config
-from pawl.core.model.version import Version
 from pawl.core.model.waivers import Waiver
 from pawl.core.ports.add_ons import AddOns
 from pawl.core.ports.artifacts import Artifacts
@@ -49,8 +49,11 @@ class ClusterPorts(Protocol):
         """Return the waivers of finding codes in the operator's waiver file."""
         ...
 
-    async def rollback_findings(self, state: ClusterState, old: Version) -> list[Finding]:
-        """Return the findings for objects that need a newer minor version than `old`."""
+    async def rollback_findings(
+        self, state: ClusterState, plan: Plan, *, rehearse: bool
+    ) -> tuple[list[Finding], str]:
+        """Return the findings for objects that need a newer minor version than a rollback's
+        target, and the reason why a requested rehearsal was skipped or incomplete, or ""."""
         ...
 
     @property

@@ -15,6 +15,7 @@ from msgspec.structs import asdict
 from pawl.core.decision import gate_condition
 from pawl.core.drain.planning.obstacles import RESOLUTIONS
 from pawl.core.model.actions import (
+    CheckRollbackReadiness,
     InstallAddOn,
     PointOfNoReturn,
     SetAddOnImages,
@@ -381,6 +382,8 @@ def rollback_readiness(plan: Plan) -> str | None:
         return None
     count = sum(not f.code.startswith(NOT_READINESS_CODES) for f in plan.findings)
     found = counted(count, "finding")
+    if any(isinstance(s.action, CheckRollbackReadiness) and s.action.rehearse for s in plan.steps):
+        return f"{found}; the rehearsal runs before the API servers change"
     if plan.skipped_checks:
         return f"{found}, but some checks did not run"
     return found if count else "passed"

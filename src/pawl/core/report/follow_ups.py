@@ -138,7 +138,13 @@ def _next_command(events: Sequence[AnyEvent]) -> str:
 
 def _after_completion(plan: Plan, layout: LayoutConfig) -> Iterator[str]:
     target = plan.target
-    if target.kubernetes and (target.only or target.selection):
+    if target.emulate:
+        yield (
+            "The nodes are newer than the emulated version. Complete the rollback with `pawl "
+            f"rollback --to {target.kubernetes}`, or fix the cause and run `pawl upgrade --to "
+            f"{plan.source.versions['kube-apiserver'][-1]}`, which needs no drain."
+        )
+    elif target.kubernetes and (target.only or target.selection):
         yield "This plan covered only part of the cluster. Check what remains with `pawl status`."
     kubelets = {Minor.parse(version) for version in plan.source.versions.get("kubelet", ())}
     upgrades_nodes = bool(target.kubernetes) and (not target.only or "nodes" in target.only)

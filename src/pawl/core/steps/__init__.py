@@ -14,6 +14,7 @@ from pawl.core.steps import (
     certificates,  # noqa: F401
     control_plane_node,  # noqa: F401
     controllers,  # noqa: F401
+    early_emulation,  # noqa: F401
     etcd_cluster,  # noqa: F401
     etcd_member,  # noqa: F401
     kubeadm,  # noqa: F401

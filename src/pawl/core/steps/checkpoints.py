@@ -121,11 +121,16 @@ async def preflight(action: Preflight, ctx: Context) -> str:
 @performs(CheckRollbackReadiness)
 async def check_rollback_readiness(action: CheckRollbackReadiness, ctx: Context) -> str:
     """Check the objects again, because the rollback of the nodes can take hours."""
-    found = await ctx.ports.rollback_findings(ctx.state, Version.parse(ctx.plan.target.kubernetes))
-    if blockers := [each for each in found if not ctx.accepts(each)]:
+    if action.rehearse:
+        ctx.waiting("rehearsing the old API server on an etcd snapshot, which takes a few minutes.")
+    state = ctx.exclusion().apply(await ctx.observe())
+    found, gap = await ctx.ports.rollback_findings(state, ctx.plan, rehearse=action.rehearse)
+    if blockers := [each for each in found if each.is_blocking and not ctx.accepts(each)]:
         details = "\n".join(f"  - {message}" for message in format_blockers(blockers))
         raise StepFailed(f"the cluster is no longer ready for the rollback:\n{details}")
-    return "no new findings"
+    notes = [each.sentence() for each in found if not each.is_blocking]
+    notes += [f"Not checked: rehearsal of the rollback ({gap})"] if gap else []
+    return " ".join(notes) or "no new findings"
 
 
 def clock_blockers(plan: Plan, view: RunState, state: ClusterState, config: Config) -> list[str]:

@@ -20,10 +20,15 @@ class Preflight(Action, frozen=True, kw_only=True, tag="preflight"):
 
 
 class CheckRollbackReadiness(Action, frozen=True, kw_only=True, tag="check-rollback-readiness"):
-    """Check that no object has started to need the new version since a rollback was planned."""
+    """Check that no object has started to need the new version since a rollback was planned.
+
+    With `rehearse`, also run the rehearsal, so that it does not delay the earlier steps.
+    """
 
     SECONDS = 5.0
     NON_DISRUPTIVE = True
+
+    rehearse: bool = False
 
 
 class CheckNodeHealth(Action, frozen=True, kw_only=True, tag="check-node-health"):
