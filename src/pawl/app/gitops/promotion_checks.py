@@ -18,7 +18,6 @@ from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import Refused
 from pawl.core.model.text import markdown
 from pawl.core.report.report import Report
-from pawl.core.verify.analysis.pack import not_passed
 
 AcceptedFailures = Mapping[str, str]
 """Maps the name of a metric that missed its target to the operator's reason for accepting it."""
@@ -93,9 +92,10 @@ def _promotion_blockers(reports: Sequence[Report], accepted: AcceptedFailures) -
 
 def format_evidence(report: Report, name: str, accepted: AcceptedFailures) -> str:
     """Format a run's results as Markdown for the promotion's commit message."""
-    results = [(f.name, f"{f.value} (target: {f.target})") for f in report.indicators]
-    failed = not_passed(report.packs)  # These are also indicators.
-    results += [(check.check, check.verdict) for check in report.packs if check not in failed]
+    checks = {check.check for check in report.packs}  # A failed check is also an indicator.
+    indicators = [f for f in report.indicators if f.name not in checks]
+    results = [(f.name, f"{f.value} (target: {f.target})") for f in indicators]
+    results += [(check.check, check.verdict) for check in report.packs]
     items = [
         f"{label}: {result}. Accepted by the author of this commit: {accepted[label]}"
         if label in accepted and result != "pass"
