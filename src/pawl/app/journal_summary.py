@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 
 from pawl.core.decision import approvals
-from pawl.core.engine.run_journal import APPROVALS
+from pawl.core.engine.run_journal import APPROVALS, read_run_outline
 from pawl.core.model import replay
 from pawl.core.model.errors import JournalLost, PawlError
 from pawl.core.model.events import Notified, PlanAuthor
@@ -62,7 +62,7 @@ class JournalSummary:
         if run != self.view.run:
             self.view, self._cursors[1] = RunState(), 0
         if run and not self._cursors[1]:
-            self.view = replay.fold(journal.first_and_last(run, TAIL_EVENTS))
+            self.view = read_run_outline(journal, run, TAIL_EVENTS)
             if self.view.outcome in ENDED:
                 return
             self.view = RunState()

@@ -12,7 +12,7 @@ from anyio import to_thread
 
 from pawl.app.selection import run_or_latest
 from pawl.core.decision.cluster_status import accept_command
-from pawl.core.engine.run_journal import APPROVALS, read_run_state
+from pawl.core.engine.run_journal import APPROVALS, read_run_outline, read_run_state
 from pawl.core.model.errors import JournalLost, PawlError
 from pawl.core.model.events import (
     Approved,
@@ -97,7 +97,7 @@ def recent_runs(journal: Journal) -> Iterator[tuple[str, Plan]]:
     """Yield the ID and the plan of the latest runs, newest first."""
     for run in journal.runs()[:MAX_RUNS_SEARCHED]:
         try:
-            yield run, journal.plan(fold(journal.first_and_last(run, 1)).plan, past=True)
+            yield run, journal.plan(read_run_outline(journal, run).plan, past=True)
         except JournalLost:
             raise
         except (KeyError, PawlError):  # the plan is missing or damaged

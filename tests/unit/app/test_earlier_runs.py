@@ -108,3 +108,9 @@ async def test_failed_post_run_check_fails_a_gitops_rerun(session: Session) -> N
     assert "smoke failed" in str(unaccepted_failure(session))
     accept_run(session, "a")
     assert unaccepted_failure(session) is None
+
+
+async def test_run_is_found_if_another_event_precedes_its_start(session: Session) -> None:
+    fail_check(session, "a")
+    record_run(session, "a")
+    assert blocking_runs(session) == ["a"]

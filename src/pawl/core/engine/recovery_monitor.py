@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
+from pawl.core.engine.run_journal import read_run_outline
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.model.errors import PawlError
 from pawl.core.model.events import (
@@ -16,7 +17,6 @@ from pawl.core.model.events import (
     recoveries,
 )
 from pawl.core.model.outages import Recovery
-from pawl.core.model.replay import fold
 from pawl.core.ports.journal import Journal
 from pawl.core.verify.availability import probes
 from pawl.core.verify.availability.applications import Availability
@@ -109,7 +109,7 @@ def _upgrade_events(journal: Journal, run: str) -> Sequence[AnyEvent]:
     """
 
     def releases(name: str) -> dict[str, str]:
-        return journal.plan(fold(journal.first_and_last(name, 1)).plan, past=True).releases
+        return journal.plan(read_run_outline(journal, name).plan, past=True).releases
 
     runs = journal.runs()
     if run not in runs:

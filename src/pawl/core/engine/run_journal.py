@@ -123,6 +123,13 @@ def expired_approvals(digest: str, at: float) -> ApprovalsExpired:
     return ApprovalsExpired(at=at, run=APPROVALS, digest=digest)
 
 
+def read_run_outline(journal: Journal, run: str, last: int = 1) -> RunState:
+    """Return the state of a run from its start and its `last` events, which can omit its steps."""
+    view = replay.fold(journal.first_and_last(run, last))
+    # A pre-run check or an unreachable host is journaled before the start of the run.
+    return view if view.plan else replay.fold(journal.events(run))
+
+
 def read_run_state(journal: Journal, run: str) -> RunState:
     """Return the state of a run from the journal, including the approvals of its plan."""
     return replay.fold((*journal.events(APPROVALS), *journal.events(run)))
