@@ -80,6 +80,7 @@ nav:
           - how-to/blocked-drains.md
           - how-to/application-health.md
           - how-to/rollback.md
+          - how-to/repair.md
           - how-to/restore-etcd.md
       - Automate:
           - how-to/gitops.md

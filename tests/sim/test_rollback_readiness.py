@@ -69,7 +69,9 @@ async def test_findings_block_the_plan_and_later_ones_stop_the_run(tmp_path: Pat
         await find_rollback(session, RollbackRequest(run=RUN))
 
     cluster.world.manifests += [device_class(f"gpu{number}") for number in range(6)]
-    with pytest.raises(Refused, match=r"(?s)B002 DeviceClass gpu5: .* Owner: ml\..*pawl check waive"):
+    with pytest.raises(
+        Refused, match=r"(?s)B002 DeviceClass gpu5: .* Owner: ml\..*pawl check waive"
+    ):
         await rollback_plan()
     waivers.add(file, [WAIVER], "2000-01-01")
     plan = await rollback_plan()

@@ -40,6 +40,7 @@ from pawl.core.planning.rollback import restore as restore_procedure
 from pawl.core.planning.rollback.restore import Command, Restore, RestoredVersions, RestoreStep
 from pawl.core.ports.etcd import MemberRevision, Snapshot
 from pawl.core.ports.lock import LockRecord
+from pawl.core.preflight import down_components
 from pawl.core.preflight.etcd import snapshot_tools
 
 if TYPE_CHECKING:
@@ -343,7 +344,14 @@ async def roll_back(
     report(
         f"If pawl stops after the outage has begun, run: pawl etcd restore {shlex.quote(str(file))}"
     )
-    return await run(session, prepared, report)
+    result = await run(session, prepared, report)
+    if not down_components.has_outage(prepared.state):
+        return result
+    remaining = (
+        "The control plane was down, so the nodes were not rolled back first. Run "
+        f"`pawl rollback {record.run} --yes`."
+    )
+    return replace(result, warnings=(*result.warnings, remaining))
 
 
 async def _permit(

@@ -66,10 +66,12 @@ async def execute_run(
             progress=progress,
             stop_listener=stop_listener,
             wait=wait,
-            run_packs=not plan.is_rollback,
+            run_packs=not (plan.is_rollback or plan.is_repair),
             hook=hook,
         )
-        return await run_with_prober(cluster, plan, run, progress, steps, probe=probe)
+        # The prober would delay a repair, because its start waits for the API.
+        can_probe = probe and not plan.is_repair
+        return await run_with_prober(cluster, plan, run, progress, steps, probe=can_probe)
 
     result = await monitored(cluster, run, progress, execute)
     if not result.done:

@@ -51,7 +51,7 @@ from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.ports.hosts import Runtime
 from pawl.core.ports.journal import Journal
 from pawl.core.ports.templates import Templates
-from pawl.core.preflight import versions
+from pawl.core.preflight import down_components, versions
 from pawl.core.preflight.default_etcd import with_default
 from pawl.core.preflight.excluded_workers import exclude
 from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
@@ -160,6 +160,7 @@ async def plan(
     without: Sequence[str] = (),
     report: ProgressCallback = ignore_progress,
     keep: bool = True,
+    may_repair: bool = False,
 ) -> Plan:
     """Return a plan that upgrades the cluster to `goal`.
 
@@ -170,11 +171,14 @@ async def plan(
             skipped check.
         report: Receives the progress of binary downloads.
         keep: Whether to save the plan in the journal, so that it can be approved.
+        may_repair: Whether the plan may only repair crashing components (`Plan.is_repair`).
 
     Raises:
         Refused: No safe plan exists. The error lists every reason and how to fix it.
     """
-    new_plan, _ = await plan_with_state(cluster, goal, without=without, report=report)
+    new_plan, _ = await plan_with_state(
+        cluster, goal, without=without, report=report, may_repair=may_repair
+    )
     if keep:
         cluster.journal.save_plan(new_plan)
     own_plans.remember(cluster, new_plan)
@@ -188,6 +192,7 @@ async def plan_with_state(
     without: Sequence[str] = (),
     report: ProgressCallback = ignore_progress,
     as_of: Plan | None = None,
+    may_repair: bool = False,
 ) -> tuple[Plan, ClusterState]:
     """Return the plan for the live cluster and the observed state, without storing anything.
 
@@ -198,6 +203,8 @@ async def plan_with_state(
     accepted, by_rule = waivers.load_if_exists(Path(config.findings.waivers))
     with cluster.cached_lists():
         state = await observe_with_retry(cluster.observer, cluster.clock)
+        if may_repair and (repair := await _plan_repair(cluster, goal, state, report)):
+            return repair, state
         if goal.kubernetes and (not goal.only or "control-plane" in goal.only):
             state = await with_charts(cluster, state, as_of)
         kubeadm = None
@@ -232,6 +239,21 @@ async def plan_with_state(
         new_plan = replace(new_plan, findings=(*new_plan.findings, *faults)).with_digest()
     new_plan = await _with_test_restore_gap(new_plan, cluster, state)
     return await _with_network_check_gap(new_plan, cluster, state), state
+
+
+async def _plan_repair(
+    cluster: Cluster, goal: Goal, state: ClusterState, report: ProgressCallback
+) -> Plan | None:
+    """Return the plan that moves crashing components to the goal's patch release, if any."""
+    if not down_components.has_outage(state):
+        return None
+    newest = latest_patches_by_minor(known_releases(release_data_for(cluster.config))[0])
+    running = chain.from_iterable(versions.running(state).values())
+    target = resolve_target(goal, releases_by_minor(goal.releases, newest, running))
+    if (repair := planner.plan_repair(state, target, cluster.config)) is None:
+        return None
+    _, binaries = await collect_checksums(repair, state, cluster.artifacts, cluster.runtime, report)
+    return replace(repair, binaries=binaries).with_digest()
 
 
 async def _with_test_restore_gap(plan: Plan, cluster: Cluster, state: ClusterState) -> Plan:

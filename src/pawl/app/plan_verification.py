@@ -109,7 +109,7 @@ async def _replan_upgrade(cluster: Cluster, stored: Plan) -> tuple[Plan, Cluster
     except ValueError as error:
         raise Refused([f"{error}."]) from error
     goal = replace(Goal.from_target(stored.target), releases=releases)
-    return await plan_with_state(cluster, goal, as_of=stored)
+    return await plan_with_state(cluster, goal, as_of=stored, may_repair=stored.is_repair)
 
 
 async def _replan_rollback(cluster: Cluster, stored: Plan) -> tuple[Plan, ClusterState]:

@@ -18,6 +18,7 @@ from pawl.app.operator_commands import approve
 from pawl.app.progress import SILENT, Progress, RunResult
 from pawl.app.rollback_history import read_history
 from pawl.app.rollback_planning import plan_for_target
+from pawl.app.rollback_selection import select_rollback
 from pawl.app.selection import new_run_id
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.actions import InstallAddOn, UpgradeAddOns, UpgradeKubeProxy
@@ -25,9 +26,10 @@ from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Origin, Plan, Target
 from pawl.core.model.upgrade_record import Part
+from pawl.core.planning import overview
 from pawl.core.planning.rollback.advice import latest_change
 from pawl.core.planning.rollback.records import records_of
-from pawl.core.planning.rollback.target import previous_versions
+from pawl.core.planning.rollback.target import RollbackRequest, previous_versions
 
 AUTOMATIC_ROLLBACK_ACTOR = "policy.metric_checks.on_fail"
 """The name recorded as the approver of an automatic rollback."""
@@ -53,10 +55,63 @@ async def run_rollback(
     own_plans.remember(cluster, rollback_plan)
     approve(cluster, rollback_plan, by=by)
     rollback_run = f"{new_run_id(rollback_plan, cluster.clock.now())}-rollback"
-    return await execute_run(
+    result = await execute_run(
         cluster,
         rollback_plan,
         rollback_run,
+        progress=progress,
+        stop_listener=stop_listener,
+        probe=probe,
+    )
+    return await continue_after_repair(
+        cluster, rollback_plan, result, progress=progress, stop_listener=stop_listener, probe=probe
+    )
+
+
+async def continue_after_repair(
+    cluster: Cluster,
+    plan: Plan,
+    result: RunResult,
+    *,
+    progress: Progress,
+    stop_listener: StopListener,
+    probe: bool,
+) -> RunResult:
+    """Plan and run the rest of a rollback whose repair is done, and return the last result. The
+    approval of the repair covers it, because the target is the same.
+
+    Raises:
+        Refused: The rest of the rollback has a blocker.
+    """
+    origin, target = plan.origin, plan.target
+    if not (result.done and plan.is_repair) or (origin and origin.snapshot):
+        return result
+    if origin is None:  # An upgrade has checks that the repair has skipped.
+        progress.on_message(f"The rest of the upgrade needs a new plan:\n    {target.command}")
+        return result
+    request = RollbackRequest.for_target(target)
+    repeat = f"To continue the rollback:\n    {request.command} --yes"
+    progress.on_message(f"Planning the rest. If pawl stops now, run `{request.command} --yes`.")
+    history = await read_history(cluster)
+    try:
+        if origin.run:
+            rest = await plan_for_target(cluster, history.state, target, origin, is_preview=False)
+        else:  # The record of the upgrade may have been unreadable until now.
+            rest = (await select_rollback(cluster, history, request, is_preview=False)).plan
+    except Refused as refused:
+        raise Refused([*refused.reasons, repeat], refused.blockers) from None
+    if rest is None:
+        return result
+    if rest.is_repair and [s.id for s in rest.steps] == [s.id for s in plan.steps]:
+        raise Refused([f"The same components are down again after their repair. {repeat}"])
+    cluster.journal.save_plan(rest)
+    progress.on_message(overview.text(rest))
+    by = f"the approval of plan {plan.digest[:12]}"
+    return await run_rollback(
+        cluster,
+        origin.run,
+        rest,
+        by=by,
         progress=progress,
         stop_listener=stop_listener,
         probe=probe,

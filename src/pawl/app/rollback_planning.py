@@ -14,6 +14,7 @@ from pawl.app.template_preview import require_publishable
 from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
 from pawl.core.engine import plan_records
 from pawl.core.engine.checksums import with_rollback_checksums
+from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import Refused, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.facts.kubespray import Kubespray
@@ -24,11 +25,12 @@ from pawl.core.model.version import Version
 from pawl.core.planning import planner
 from pawl.core.planning.downgrade import reverts_finalization
 from pawl.core.planning.kubespray import version_prefix
+from pawl.core.planning.rollback import manual_repair
 from pawl.core.planning.rollback.restore import RestoredVersions
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
-from pawl.core.preflight import interrupted
+from pawl.core.preflight import down_components, interrupted
 from pawl.core.preflight.deletions import ETCD_LOCATION
-from pawl.core.preflight.excluded_workers import exclude
+from pawl.core.preflight.excluded_workers import Exclusion, exclude
 from pawl.core.preflight.rollback_checks import rollback_preflight
 
 
@@ -44,6 +46,7 @@ async def plan_for_target(
 ) -> Plan | None:
     """Return the rollback plan for a target, or None if the cluster has reached it.
 
+    If it repairs the control plane (`Plan.is_repair`), another plan for the target must follow.
     See `with_readiness` for `report` and `is_preview`, and `planner.plan_rollback` for the
     other arguments.
 
@@ -51,24 +54,39 @@ async def plan_for_target(
         Refused: Part of the cluster cannot be read, or the cluster is not ready for the rollback.
         ArtifactError: An old release cannot be downloaded.
     """
-    state = _readable_part(cluster, state, target)
+    excluded = _skipped_workers(cluster, state, target)
+    state = excluded.apply(state)
     make = partial(planner.plan_rollback, state, target, cluster.config, origin, restored=restored)
     waived: list[Finding] = []
+    binaries: tuple[Binaries, ...] = ()
+    can_confirm = plan_records.trusted_hosts(state) or any(a.ready for a in state.api_servers)
     # Others may be able to write to the journal, so the hosts must confirm the upgrade's plan.
-    if (found := journal_run(cluster, origin.run)) and await plan_records.read(cluster, found[0]):
+    if (
+        can_confirm
+        and (found := journal_run(cluster, origin.run))
+        and await plan_records.read(cluster, found[0])
+    ):
         upgrade, view = found
         kubespray = Kubespray(prefix=version_prefix(upgrade))
-        make = partial(make, binaries=upgrade.binaries, kubespray=kubespray)
+        binaries = upgrade.binaries
+        make = partial(make, binaries=binaries, kubespray=kubespray)
         # The workload waivers of a completed upgrade may have expired or been revoked since.
         is_past = view.outcome == "done" and reverts_finalization(state, target)
         codes = ETCD_LOCATION if is_past else ("PAWL-W", ETCD_LOCATION)
         waived = [f for f in upgrade.findings if f.waived and f.code.startswith(codes)]
-    plan = make()
-    if plan and any(step.action.node for step in plan.steps):
-        plan = make(moves=await _forecast_drains(cluster, plan, state))
+    repair = partial(planner.plan_repair, state, target, cluster.config, origin, binaries=binaries)
+    if restored is not None and down_components.has_outage(state):
+        plan = repair(restored=restored)  # The restore needs only the binaries.
+    elif restored is not None or (plan := repair()) is None:
+        _require_readable(state, target)
+        plan = make()
+        if plan and any(step.action.node for step in plan.steps):
+            plan = make(moves=await _forecast_drains(cluster, plan, state))
     if plan is None:
         return None
-    plan = replace(plan, findings=(*plan.findings, *waived))
+    plan = replace(
+        plan, findings=(*plan.findings, *waived, *manual_repair.skipped_workers(excluded, target))
+    )
     await require_publishable(state, plan, cluster.templates)
     plan = await with_rollback_checksums(plan, state, cluster.artifacts, cluster.runtime)
     if plan.origin and plan.origin.from_minor:
@@ -77,27 +95,28 @@ async def plan_for_target(
     return replace(plan, findings=(*plan.findings, *warnings)).with_digest()
 
 
-def _readable_part(cluster: Cluster, state: ClusterState, target: Target) -> ClusterState:
-    """Return the state without the unavailable workers that need no rollback. Raise `Refused` if
-    anything else is unreadable, other than components that an interrupted run has stopped."""
+def _skipped_workers(cluster: Cluster, state: ClusterState, target: Target) -> Exclusion:
+    """Return the unavailable workers that need no rollback, or that pawl cannot reach."""
     repairable = [
         node.name
         for node in state.nodes
         if target.kubernetes and node.kubelet and target.reverts_node(Version.parse(node.kubelet))
         if (host := state.host(node.host)) and not host.ssh_failed
     ]
-    state = exclude(state, target, cluster.config.policy.limits, busy=repairable).apply(state)
+    return exclude(state, target, cluster.config.policy.limits, busy=repairable)
+
+
+def _require_readable(state: ClusterState, target: Target) -> None:
+    """Raise `Refused` if anything is unreadable, other than what an interrupted run has stopped."""
     if unavailable := interrupted.unexplained(state, target):
         reasons = [
             f"{source} could not be read: {why}" for source, why in merge_unread(unavailable)
         ]
-        reasons.append(
-            "pawl needs the full cluster state to plan a rollback. "
-            "Restore the unavailable components first. Remove a worker that is permanently lost "
-            "with `kubectl delete node NAME`."
-        )
-        raise Refused(reasons)
-    return state
+        remedies = [*manual_repair.instructions(state, target)] or [
+            "pawl needs the full cluster state to plan a rollback. Restore the unavailable "
+            "components first."
+        ]
+        raise Refused([*reasons, *remedies])
 
 
 async def _forecast_drains(cluster: Cluster, plan: Plan, state: ClusterState) -> DrainForecast:

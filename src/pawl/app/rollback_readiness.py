@@ -74,6 +74,10 @@ async def with_readiness(
         found.append(
             unread_source("release data", f"this pawl version ends at {downgrade.data.newest}")
         )
+    has_api = any(server.ready for server in state.api_servers)
+    if not has_api:
+        found.append(_unchecked_objects(old))
+        skipped |= dict.fromkeys(("scan", "inventory"), "the API is down")
     if "scan" not in skipped:
         found += await check_objects(cluster.object_source(state, host), objects)
     if "hosts" not in skipped:
@@ -89,7 +93,9 @@ async def with_readiness(
     accepted = load_if_exists(Path(config.findings.waivers)).by_code
     rehearsal, reason = RollbackRehearsal(cluster, plan, state, readings, objects), ""
     may_wait = not (is_preview or rehearsal.earlier_result() or cluster.sandbox_blocker())
-    if plan.target.emulate:
+    if not has_api:
+        reason = "the API is down"
+    elif plan.target.emulate:
         reason = "it precedes the old API server binary, which this plan does not start"
     elif may_wait and any(isinstance(s.action, CheckRollbackReadiness) for s in plan.steps):
         plan = replace(plan, steps=tuple(map(_with_rehearsal, plan.steps)))
@@ -138,6 +144,17 @@ async def check_again(
     return [*found, *rehearsed], reason
 
 
+def _unchecked_objects(old: Version) -> Finding:
+    new = old.minor_line + 1
+    return finding(
+        "B006",
+        f"objects of Kubernetes {new}",
+        f"cannot be checked, because the API is down. Kubernetes {old} hides the objects and "
+        f"fields that only {new} supports, and may fail if the cluster has ever run {new + 1}.",
+        "Accept this risk, and repeat the command. The repair begins with an etcd snapshot.",
+    )
+
+
 async def _check_settings(
     cluster: Cluster,
     state: ClusterState,
@@ -146,8 +163,8 @@ async def _check_settings(
     old: Version,
 ) -> list[Finding]:
     """Compare the hosts' settings with the release data, and then test them with old binaries."""
-    api = await cluster.api_facts()
-    joining = [api.kubelet_config] if api.kubelet_config else []
+    api = await cluster.api_facts() if any(a.ready for a in state.api_servers) else None
+    joining = [api.kubelet_config] if api and api.kubelet_config else []
 
     def report(host: str, name: str, problem: str, where: Location | str) -> Finding:
         # pawl cannot read the settings of the template that replaces a machine.
@@ -160,7 +177,7 @@ async def _check_settings(
         subject = Subject(name, host=host, part=f"{where} {problem}")
         return finding("B004", subject, problem, remedy, warn=is_replaced, where=where)
 
-    names, proxies = (*CONTROL_PLANE, *WORKER), api.proxies
+    names, proxies = (*CONTROL_PLANE, *WORKER), api.proxies if api else ()
     uses = (*(reading.use for reading in readings), *(proxies or ()), *joining)
     found = [
         report(use.host, name, f"uses {setting}, which {name} {old} does not have.", where)

@@ -28,6 +28,7 @@ from pawl.core.planning.rollback.target import RollbackRequest, choose_target, p
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.ports.lock import check_free
 from pawl.core.preflight import canary, etcd
+from pawl.core.preflight.down_components import with_unlisted_members
 from pawl.core.preflight.rollback_limits import api_server_versions
 from pawl.core.release_data.rows import latest_patches_by_minor
 
@@ -208,7 +209,7 @@ def rehearsal_blocker(
 
 def _without_reached_parts(target: Target, history: History, run: str) -> Target:
     """Omit the templates and the etcd release that are known to need no rollback."""
-    state, templates = history.state, {}
+    state, templates = with_unlisted_members(history.state), {}
     assert target.previous
     for group in state.groups:
         change = target.previous.templates.get(group.name)

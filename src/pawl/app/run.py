@@ -19,7 +19,7 @@ from pawl.app.execution import (
 from pawl.app.launch import has_live_runner
 from pawl.app.monitoring import monitored, with_heartbeat
 from pawl.app.progress import SILENT, Progress, RunResult
-from pawl.app.rollback import roll_back_if_checks_failed
+from pawl.app.rollback import continue_after_repair, roll_back_if_checks_failed
 from pawl.app.selection import plan_to_resume, require_same_cluster, require_unfinished, select_run
 from pawl.core.decision import approvals
 from pawl.core.engine.concurrent import with_background_task
@@ -128,6 +128,9 @@ async def _run(
         )
         # If another runner began the run and died, watching its Lease early speeds up the takeover.
         result = await (with_background_task(cluster.lease.watch, work) if view.run else work())
+        result = await continue_after_repair(
+            cluster, plan, result, progress=progress, stop_listener=stop_listener, probe=probe
+        )
         return await roll_back_if_checks_failed(
             cluster, result, progress=progress, stop_listener=stop_listener, probe=probe
         )

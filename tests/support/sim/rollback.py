@@ -76,6 +76,10 @@ async def planned_rollback(session: SimSession, run: str = RUN, **options: Any) 
 async def roll_back(cluster: SimCluster, **options: Any) -> Plan:
     """Roll the run back, assert that this completes safely, and return the rollback's plan."""
     back = await planned_rollback(cluster.session("back"), **options)
+    if back.is_repair:
+        repaired = await run_plan(cluster, back, holder="repair", run="run-repair")
+        assert repaired.outcome == "done", repaired.why
+        back = await planned_rollback(cluster.session("back"), **options)
     result = await run_plan(cluster, back, holder="back", run="run-back")
     assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     return back

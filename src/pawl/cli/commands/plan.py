@@ -172,7 +172,7 @@ async def plan_live(
                 if progress.transient:
                     lines(progress)
 
-            new_plan = await plan(session, goal, without=without, report=report)
+            new_plan = await plan(session, goal, without=without, report=report, may_repair=True)
         record_plan_author(session, new_plan, by=by or current_operator())
         kubectl = await installed_kubectl(session.config)
         if kubectl and (advice := kubectl_advice(new_plan, kubectl)):

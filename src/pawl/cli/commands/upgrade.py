@@ -156,12 +156,17 @@ async def _plan_and_run(
         defragment_etcd=options.defragment_etcd,
         command=command,
     )
+    return await _reach(goal, options, config, rehearse)
+
+
+async def _reach(goal: Goal, options: Options, config: Path | None, rehearse: bool | None) -> int:
+    """Run the plan for a goal. After a repair of the control plane, plan again."""
     async with wiring.open_session(config, offline=True) as session:
         unfinished = _unfinished_plan(
             session, goal, may_continue=options.yes and not options.dry_run
         )
     if unfinished:
-        return await _run_and_report(unfinished, goal, config, probe=options.probe)
+        return await _run_and_report(unfinished, goal, options, config, rehearse)
     try:
         plan = await plan_command.plan_live(config, goal)
     except Refused as refused:
@@ -179,22 +184,27 @@ async def _plan_and_run(
         if options.yes:
             require_not_canceled(session.journal, goal)
         prompt = confirm if is_interactive() and not options.yes else None
-        if code := await offer_rehearsal(session, plan, requested=rehearse, prompt=prompt):
+        requested = False if plan.is_repair else rehearse
+        if code := await offer_rehearsal(session, plan, requested=requested, prompt=prompt):
             return code
     if not (options.yes or await _confirm_plan(plan)):
         return exit_codes.FINDINGS
     points = [s.approval for s in plan.steps if is_irreversible(s)]
     await _approve(config, plan, "plan", *filter(None, points if options.yes else ()))
-    return await _run_and_report(plan, goal, config, probe=options.probe)
+    return await _run_and_report(plan, goal, options, config, rehearse)
 
 
-async def _run_and_report(plan: Plan, goal: Goal, config: Path | None, *, probe: bool) -> int:
+async def _run_and_report(
+    plan: Plan, goal: Goal, options: Options, config: Path | None, rehearse: bool | None
+) -> int:
     screen = PromptingScreen("table", plan, config)
     code = await screen.prompt_during(
-        partial(run_in_windows, plan.digest, config, screen, wait=True, probe=probe)
+        partial(run_in_windows, plan.digest, config, screen, wait=True, probe=options.probe)
     )
     if screen.result is None or not screen.result.done:
         return code
+    if plan.is_repair:
+        return await _reach(goal, options, config, rehearse)
     async with wiring.open_session(config, offline=True) as session:
         print_summary(report_on(session, screen.result.run))
         earlier = _print_problems(list(unaccepted_problems(session, goal)))

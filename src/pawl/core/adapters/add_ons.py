@@ -99,11 +99,11 @@ class LiveAddOns:
         if not await self._client.done("PATCH", path, body, 409, patch=True):
             raise Temporary(f"{workload} has changed since it was read.", delay=1.0)
 
-    async def proxy_pods(self) -> dict[str, str | None]:
+    async def proxy_pods(self, max_unavailable: int = 1) -> dict[str, str | None]:
         owner = await self._client.get(object_path(*KUBE_PROXY.split("/")), WorkloadObject)
         meta, status = owner.metadata, owner.status
         generation = (meta.annotations or {}).get("deprecated.daemonset.template.generation")
-        required = status.desired_scheduled - 1
+        required = status.desired_scheduled - max_unavailable
         if status.observed_generation < meta.generation or status.number_available < required:
             return {}
         path, query = namespaced_path("kube-system", "Pod"), {"labelSelector": "k8s-app=kube-proxy"}

@@ -38,7 +38,7 @@ from pawl.core.model.plural import counted
 from pawl.core.model.run_state import WAITING, RunState
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.model.version import Version
-from pawl.core.preflight import drift, interrupted, invariants, quorum
+from pawl.core.preflight import down_components, drift, interrupted, invariants, quorum
 from pawl.core.scheduling import scheduling
 
 MAX_ATTEMPTS = 3
@@ -106,6 +106,8 @@ def decide(
         return Halt(why=f"Aborted by {view.aborted_by}: {view.aborted}", outcome="aborted")
     completion = (completion or Completion(plan)).update(view, state)
     pending = completion.pending.values()
+    if not pending and plan.is_repair:
+        return Done(why="The repair is done. The other components are unchanged.")
     if not pending:
         return Done(why=f"All {len(plan.steps)} steps are done.{_quarantine_summary(view)}")
     if unapproved := approvals.plan_blocker(plan, view, policy):
@@ -233,7 +235,11 @@ def _may_start(
     # After a crash, several nodes in progress can be down. They must not block each other.
     busy = [*running, *(rollout.in_progress.values() if rollout else ())]
     problem = _start_blocker(step.action, plan.target, state, running, busy)
-    if isinstance(step.action, ReplaceMachine) and _continues_replacement(step, state):
+    if plan.is_repair:
+        problem = (
+            None  # The cluster stays unhealthy until the last step. The gate checks each stop.
+        )
+    elif isinstance(step.action, ReplaceMachine) and _continues_replacement(step, state):
         problem = None  # The step expects its machines to be down, and makes its own checks.
     elif not _half_done(step, view, state):
         problems = (p for g in state.groups for p in g.problems if p.kind == "rollout-active")
@@ -333,7 +339,8 @@ def _start_blocker(
         if not interrupted.explained(u, state, target)
     ]
     if unread:
-        return f"{unread[0].source} could not be read ({unread[0].why})."
+        why = down_components.describe_crash_loop(state)
+        return f"{why or ''} {unread[0].source} could not be read ({unread[0].why}).".lstrip()
     if action.NON_DISRUPTIVE:
         return None
     if isinstance(action, EtcdMemberAction) or included_member(action):
@@ -352,6 +359,8 @@ def _start_blocker(
         why = _control_plane_blocker(action, state)
         if why:
             return why
+    elif why := down_components.describe_crash_loop(state, everywhere=True):
+        return why  # No pod would be replaced.
     if action.node and not _reverts_failed_node(action, state):
         why = _node_blocker(action.node, state, busy)
         if why:

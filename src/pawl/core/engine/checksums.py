@@ -244,6 +244,8 @@ def _current_releases(
     All etcd members are included if the plan takes a snapshot,
     because any member may verify it.
     """
+    if plan.is_repair:
+        installs = ()  # A repair never reinstalls the version that failed.
     components = {(p.host, p.component) for p in installs} | _pods_stopped_with_kubelets(
         plan, state
     )

@@ -36,6 +36,7 @@ from pawl.core.model.settings.policy import PolicyConfig, TimeoutConfig
 from pawl.core.planning.rollback import advice
 from pawl.core.ports.journal import Stamp
 from pawl.core.ports.observer import ALL_PARTS, StatePart
+from pawl.core.preflight import down_components
 from pawl.core.preflight.excluded_workers import Exclusion
 
 Condition = Callable[[ClusterState], str | None]
@@ -94,7 +95,7 @@ class Context:
         self._readings, self._outages = run.cluster.readings, run.cluster.outages
         self.fence, self.resize_lock = run.fence, run.live.resize_lock
         self._running, self._milestone_prefix = run.live.steps, ""
-        self._stopping = stopping
+        self._stopping, self._cluster = stopping, run.cluster
         self.gates = gates
         """A function that returns why the metric-based health checks since a given time block the
         run, or None if they do not. The time is a value of `now`."""
@@ -309,7 +310,10 @@ class Context:
         return advice.rollback_advice(self.plan, self._record.view(), self.state)
 
     def waiting(self, why: str) -> None:
-        """Report why this step is waiting."""
+        """Report why this step is waiting, and any outage that keeps the wait from ending."""
+        cause = down_components.describe_crash_loop(self._cluster.state, everywhere=True)
+        if cause and not self.step.action.on_control_plane:
+            why = f"{why.removesuffix('.')}. Likely cause: {cause}"
         self._record.waiting(self.step.id, why)
 
     def progress(self, activity: str) -> None:

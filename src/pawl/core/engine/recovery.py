@@ -19,6 +19,7 @@ from collections.abc import Sequence
 from pawl.core.engine.context import Context
 from pawl.core.engine.executor import OutOfService, StepExecutor
 from pawl.core.engine.fence import Fence
+from pawl.core.model.actions import RepairComponent
 from pawl.core.model.actions.action import ComponentAction, is_unread
 from pawl.core.model.errors import Fenced
 from pawl.core.model.facts import stacked
@@ -160,6 +161,10 @@ def _is_completed_by_plan(
     from the version that is selected there. A later step would never start, because the steps
     before it wait while any component is down. An aborted run only completes interrupted steps.
     """
+    for step in plan.steps if plan.is_repair and not view.aborted else ():
+        is_pending = isinstance(step.action, RepairComponent) and not view.step(step.id).done
+        if is_pending and step.action.host == outage.host:
+            return True  # The previous version would only crash again.
     if len(plan.source.members) == 2 and state.installed(outage.host, "etcd").state == "down":
         return False  # A two-member cluster has lost quorum, so end the downtime first.
     names = {outage.host, *(n.name for n in state.nodes if n.host == outage.host)}

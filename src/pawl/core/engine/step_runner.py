@@ -172,7 +172,7 @@ class StepRunner:
         self, step: Step, state: ClusterState, is_first_attempt: bool, scope: anyio.CancelScope
     ) -> None:
         try:
-            if is_first_attempt:
+            if is_first_attempt and not self._plan.is_repair:  # It stops nothing that serves.
                 self._assert_invariants(step, state)
             with scope:  # A canceled step stays in progress.
                 note = await self.with_retries(
@@ -263,7 +263,10 @@ class StepRunner:
 
         The planner has already checked this. The check is repeated here against the live state.
         """
-        broken = invariants.broken_by(step.action, state)
+        if broken := invariants.broken_by(step.action, state):  # A skipped worker may be the cause.
+            view, policy = self._journal.view(), self._ports.config.policy
+            state = dead_workers.exclusion(self._plan, view, state, policy).apply(state)
+            broken = invariants.broken_by(step.action, state)
         others = (s.action for s in self._active.steps.values() if s.id != step.id)
         if broken and all(isinstance(other, StageBinaries) for other in others):
             raise UnexpectedState(f"it would break an invariant: {' '.join(broken)}")

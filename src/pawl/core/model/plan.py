@@ -51,6 +51,7 @@ SCHEMA = 23
 """The version of the plan format. Raise it if another version of pawl could misinterpret a step, or
 an event that affects the state of a run."""
 PawlVersion = Annotated[str, msgspec.Meta(pattern=r"\A[0-9A-Za-z.+]{0,64}\Z")]
+REPAIR_PREFIX = "repair/"
 KEEP = "keep"
 """The keyword that an operator passes instead of an etcd version to leave etcd unchanged."""
 
@@ -363,6 +364,12 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         """Return whether this is a rollback plan. Metric checks and other verification checks never
         block a rollback."""
         return bool(self.steps) and self.steps[0].id.startswith("rollback/")
+
+    @property
+    def is_repair(self) -> bool:
+        """Return whether the plan runs while the control plane is down (`planning.repair`)."""
+        last = self.steps[-1].id if self.steps else ""
+        return last.removeprefix("rollback/").startswith(REPAIR_PREFIX)
 
     def with_digest(self) -> Plan:
         """Return the plan with its messages redacted and its digest filled in.

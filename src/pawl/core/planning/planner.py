@@ -34,6 +34,7 @@ from pawl.core.model.actions import (
     Preflight,
     PublishTemplate,
     ReplaceMachine,
+    StageBinaries,
     VerifyGroup,
     VerifyUpgrade,
 )
@@ -54,7 +55,7 @@ from pawl.core.model.plan import Origin, Plan, SkippedCheck, Source, Step, Targe
 from pawl.core.model.release_notes import URGENT
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version
-from pawl.core.planning import add_ons, kubeadm, maintenance, restarts
+from pawl.core.planning import add_ons, kubeadm, maintenance, repair, restarts
 from pawl.core.planning.as_planned import as_planned, leaders, with_lost_workers
 from pawl.core.planning.control_plane import plan_control_plane
 from pawl.core.planning.downgrade import plan_downgrade, reverts_finalization
@@ -71,7 +72,7 @@ from pawl.core.planning.node_selection import (
 from pawl.core.planning.nodes import plan_nodes
 from pawl.core.planning.rollback import caveats, restore
 from pawl.core.planning.rollback.paths import as_rollback_step, with_rollback_paths
-from pawl.core.preflight import checks, interrupted, skew
+from pawl.core.preflight import checks, down_components, interrupted, skew
 from pawl.core.preflight.access_gaps import access_gaps
 from pawl.core.preflight.checks.access import NO_UPGRADE_METHOD
 from pawl.core.preflight.checks.etcd_store import USER_AUTHENTICATION
@@ -280,6 +281,45 @@ def plan_rollback(
     if uses_kubespray(state, config):
         sealed = with_inventory(sealed, draft.state, kubespray or Kubespray())
     return _seal(sealed, state, config)
+
+
+def plan_repair(
+    state: ClusterState,
+    target: Target,
+    config: Config,
+    origin: Origin | None = None,
+    *,
+    binaries: tuple[Binaries, ...] = (),
+    restored: restore.RestoredVersions | None = None,
+) -> Plan | None:
+    """Return the plan that repairs the control plane with the target's versions, or None if they
+    repair nothing. With `restored`, it only stages binaries. See `plan_rollback` for the arguments.
+    """
+    listed = down_components.with_unlisted_members(state)
+    draft = Draft(state=listed, target=target, config=config, releases={}, binaries=binaries)
+    if restored is not None:
+        needed = Draft(state=state, target=target, config=config, releases={}, binaries=binaries)
+        restore.stage_restored_versions(needed, restored)
+        for action in (s.action for s in needed.steps if isinstance(s.action, StageBinaries)):
+            repair.add_staging(draft, action)
+    elif repairs := repair.find_repairs(state, target):
+        repair.add_repairs(draft, repairs)
+    else:
+        repair.add_machine_repairs(draft)
+    if not draft.steps:
+        return None
+    # The invariants are already violated, and a repair stops nothing that they protect.
+    if problems := [p for p in draft.problems if p.code != "PAWL-P004"]:
+        raise Refused([p.sentence() for p in problems], problems)
+    actions = [step.action for step in draft.steps]
+    if origin:
+        lowers = repair.lowers_served_version(state, actions)
+        from_minor = str(Minor.parse(target.kubernetes) + 1) if lowers else ""
+        origin = msgspec.structs.replace(origin, from_minor=from_minor)
+    steps = tuple(map(as_rollback_step, draft.steps) if origin else draft.steps)
+    findings = tuple(repair.warnings(state, actions))
+    plan = msgspec.structs.replace(_assemble(draft, state, steps), origin=origin, findings=findings)
+    return _seal(plan, state, config)
 
 
 def _assemble(draft: Draft, state: ClusterState, steps: tuple[Step, ...]) -> Plan:

@@ -49,7 +49,15 @@ PHASES: dict[Phase, str] = {
 MAX_SIMILAR_STEPS, SHOWN_SIMILAR_STEPS = 12, 4
 """If a plan has more than `MAX_SIMILAR_STEPS` similar steps in a row, its text output shows only
 the first `SHOWN_SIMILAR_STEPS` of them."""
-NOT_READINESS_CODES = ("PAWL-B009", "PAWL-B01", "PAWL-C029", "PAWL-U020", "PAWL-U021", "PAWL-W")
+NOT_READINESS_CODES = (
+    "PAWL-B009",
+    "PAWL-B01",
+    "PAWL-B02",
+    "PAWL-C029",
+    "PAWL-U020",
+    "PAWL-U021",
+    "PAWL-W",
+)
 """The code prefixes of the findings that describe a rollback's effects instead of its readiness."""
 
 

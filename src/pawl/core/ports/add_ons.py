@@ -18,9 +18,9 @@ class AddOns(Protocol):
         """Set the container images of the workload, which makes its controller replace the pods."""
         ...
 
-    async def proxy_pods(self) -> dict[str, str | None]:
+    async def proxy_pods(self, max_unavailable: int = 1) -> dict[str, str | None]:
         """Map each node with a Ready kube-proxy pod to the pod's name, or to None if the pod is up
-        to date. The result is empty if several pods are unavailable, or if that is unknown."""
+        to date. The result is empty if more pods are unavailable, or if that is unknown."""
         ...
 
     async def delete_proxy_pods(self, names: list[str]) -> None:

@@ -119,6 +119,10 @@ def exclude(
     workers = workers_of(state)
     idle = [w for w in workers if w.node not in busy and w.host not in busy]
     unplanned = {w.node for w in idle if planned is not None and w.node not in planned}
+    # A rollback may end an outage, so it cannot wait for the workers that are powered off.
+    unreachable = {h.name for h in state.hosts if h.ssh_failed} if target.previous else set()
+    lost = [w for w in idle if w.is_dead and w.host in unreachable and w.node not in changed]
+    idle = [w for w in idle if w not in lost]
     down = [w for w in idle if w.problem and w.node not in unplanned]
     others = [w for w in idle if w.node in unplanned and _is_within_skew(w, target)]
     with_node = {w.host for w in workers}
@@ -140,7 +144,7 @@ def exclude(
         )
     elif len(suspects) > max(1, limits.max_quarantined):
         refusal = f"{abbreviate(suspects)} became unavailable after this run changed them."
-    return Exclusion(workers=(*others, *(() if refusal else down)), refusal=refusal)
+    return Exclusion(workers=(*others, *lost, *(() if refusal else down)), refusal=refusal)
 
 
 def _is_within_skew(worker: Worker, target: Target) -> bool:

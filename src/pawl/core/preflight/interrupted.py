@@ -23,7 +23,7 @@ from pawl.core.model.facts.cluster import (
 )
 from pawl.core.model.plan import Target
 from pawl.core.model.version import Version, has_reached, minor_of
-from pawl.core.preflight import skew
+from pawl.core.preflight import down_components, skew
 from pawl.core.preflight.drift import is_about_host
 
 _ORDERLY = ("down", "starting", "stopping")
@@ -47,10 +47,21 @@ def _live_component(host: str, component: str, state: ClusterState) -> Installed
     )
 
 
+def _has_failed(host: str, component: str, state: ClusterState) -> bool:
+    """Return whether a component has had time to start, and has everything that it needs."""
+    return (
+        state.installed(host, component).state == "starting"
+        and down_components.is_down(state, host, component)
+        and not down_components.lacks_dependency(state, host, component)
+    )
+
+
 def _is_mid_restart(host: str, component: str, state: ClusterState) -> bool:
     """Return whether pawl has stopped the component, or the component is starting after a switch
     from an older version."""
     found = _live_component(host, component, state)
+    if _has_failed(host, component, state):
+        return False
     is_switched = any(has_reached(v, "", found.selected_version) is False for v in found.staged)
     return (found.stopped_by_pawl and found.state in _ORDERLY) or (
         is_switched and found.state == "starting"
@@ -75,7 +86,7 @@ def _is_mid_upgrade(m: EtcdMember, state: ClusterState, target: str) -> bool:
 def is_member_interrupted(m: EtcdMember, state: ClusterState, target: Target) -> bool:
     """Return whether this etcd member is unhealthy because an unfinished upgrade step stopped it or
     is rebuilding it."""
-    if m.healthy:
+    if m.healthy or _has_failed(m.host, "etcd", state):
         return False
     etcd = _live_component(m.host, "etcd", state)
     if etcd.stopped_by_pawl or (etcd.state in _ORDERLY and _is_mid_upgrade(m, state, target.etcd)):
@@ -93,6 +104,8 @@ def is_server_interrupted(a: ApiServer, state: ClusterState) -> bool:
     drained = drained and bool(state.balancer)
     if a.host in machines.in_replacement(state):
         return drained or not a.ready
+    if _has_failed(a.host, "kube-apiserver", state):
+        return False
     # The cluster state does not show who drained a running server, so staged binaries count here.
     has_two_versions = len({*found.staged, found.selected_version} - {""}) > 1
     if drained and (found.stopped_by_pawl or (has_two_versions and found.state != "down")):

@@ -18,6 +18,7 @@ from pawl.core.model.events import (
 )
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.outages import Recovery
+from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.verification import Outcome
 from pawl.core.report.applications import Downtime
@@ -63,9 +64,12 @@ def recovery_indicator(records: Sequence[Recovery], start: float) -> Indicator |
     )
 
 
-def skipped_nodes(events: Sequence[AnyEvent], after: ClusterState | None) -> tuple[str, ...]:
+def skipped_nodes(
+    plan: Plan, events: Sequence[AnyEvent], after: ClusterState | None
+) -> tuple[str, ...]:
     """Return the nodes that a run did not bring to its target, except those that were deleted."""
     names = {event.node for event in of_type(events, Quarantined)}
+    names.update(f.subject.removeprefix("node ") for f in plan.findings if f.code == "PAWL-B021")
     for left_out in of_type(events, NodesLeftOut)[-1:]:
         names.update(left_out.nodes)
     for stalled in of_type(events, ProxyRolloutStalled)[-1:]:

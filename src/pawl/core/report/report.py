@@ -253,7 +253,7 @@ def build(
     opening = describe_outcome(plan, outcome, why, unplanned)
     if outcome == "done" and after:
         opening = " ".join([opening, *shrunken_pools(plan, after), *untested_nodes(run_events)])
-    packs, skipped = _packs(events), end_state.skipped_nodes(run_events, after)
+    packs, skipped = _packs(events), end_state.skipped_nodes(plan, run_events, after)
     if outcome == "done":
         availability += end_state.remaining_problems(run_events, skipped, applications)
     availability += end_state.failed_checks(packs)

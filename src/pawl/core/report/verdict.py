@@ -46,7 +46,9 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def describe_kind(plan: Plan) -> str:
-    """Return "upgrade", "rollback" or "maintenance", for use in a message."""
+    """Return "upgrade", "rollback", "repair" or "maintenance", for use in a message."""
+    if plan.is_repair:
+        return "repair"
     if plan.is_rollback:
         return "rollback"
     return "upgrade" if plan.releases else "maintenance"
@@ -59,6 +61,8 @@ def describe_goal(plan: Plan) -> str:
     goal = " and ".join(f"{name} {version}" for name, version in products if version)
     if not goal:
         return f"{describe_kind(plan)} ({describe_target(plan)})"
+    if plan.is_repair:
+        return f"repair with {goal}"
     if not plan.is_rollback:
         scope = [*t.only, *t.selection]
         return f"{goal} (only {', '.join(scope)})" if scope else goal

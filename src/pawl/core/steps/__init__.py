@@ -19,6 +19,7 @@ from pawl.core.steps import (
     etcd_member,  # noqa: F401
     kubeadm,  # noqa: F401
     nodes,  # noqa: F401
+    repair,  # noqa: F401
     staging,  # noqa: F401
 )
 from pawl.core.steps.checkpoints import clock_blockers

@@ -67,7 +67,10 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
         async with gate.destructive(ctx, "kubeadm-upgrade", target, conditions) as permit:
             await kubeadm.upgrade(host, name, release, permit.epoch)
     note = "".join(
-        [await _wait_for_rollout(ctx, w, action.limits or {}) for w in reversed(managed)]
+        [
+            await _wait_for_rollout(ctx, w, action.limits or {}, may_lag=True)
+            for w in reversed(managed)
+        ]
     )
     for workload, name in managed.items():
         add_on = await _read(ctx, workload)
@@ -311,12 +314,12 @@ async def _read(ctx: Context, workload: str) -> AddOn:
 
 
 async def _wait_for_rollout(
-    ctx: Context, workload: str, limits: dict[str, int] | None = None
+    ctx: Context, workload: str, limits: dict[str, int] | None = None, *, may_lag: bool = False
 ) -> str:
     """Wait until the workload's rollout is complete on all nodes but the skipped ones.
 
-    Returns a note if such nodes stall the rollout of kube-proxy, which the version skew policy
-    allows to stay behind. Otherwise raises `StepFailed` if no new pod becomes available for
+    If such nodes stall the rollout of kube-proxy, pawl replaces its pods, or returns a note if it
+    `may_lag` behind. Raises `StepFailed` if no new pod becomes available for
     `timeouts.daemonsets_ready` seconds. `limits` is the concurrency of kube-proxy in each pool.
     """
     attempted: dict[str, set[str]] = {}
@@ -325,11 +328,14 @@ async def _wait_for_rollout(
         ctx.safe_point()
         add_on = await _read(ctx, workload)
         reason = add_on.rolling
-        if limits and workload == KUBE_PROXY and add_on.outdated:
+        dead = len(ctx.exclusion().dead_nodes)
+        if workload == KUBE_PROXY and not may_lag and 0 < dead == add_on.unready:
+            await proxy_rollout.replace_stalled_pod(ctx, dead)
+        elif limits and workload == KUBE_PROXY and add_on.outdated:
             await proxy_rollout.replace_batch(ctx, limits, attempted)
             if reason and add_on.unready > 1:
                 reason += proxy_rollout.SUSPENDED
-        return None if add_on.is_rolled_out(len(ctx.exclusion().dead_nodes)) else reason
+        return None if add_on.is_rolled_out(dead) else reason
 
     every = INSTANCE_POLL_SECONDS if workload.split("/")[1] == HELM_RELEASE else POLL_SECONDS
     seconds, previous = ctx.timeouts.daemonsets_ready, ""
@@ -345,7 +351,7 @@ async def _wait_for_rollout(
         # maxUnavailable (kubernetes/kubernetes, pkg/controller/daemon/update.go).
         dead = ctx.exclusion().dead_nodes
         if 0 < (await _read(ctx, workload)).unready <= len(dead):
-            if workload == KUBE_PROXY and not ctx.plan.is_rollback:
+            if workload == KUBE_PROXY and may_lag:
                 ctx.record(ProxyRolloutStalled(nodes=tuple(dead), **ctx.stamp()))
                 return f" The rollout is stalled until {abbreviate(dead)} is Ready or deleted."
             remedy = f"Repair or delete {abbreviate(dead)}, or raise the DaemonSet's maxUnavailable"

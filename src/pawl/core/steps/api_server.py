@@ -30,7 +30,7 @@ from pawl.core.model.version import Minor, Version
 from pawl.core.ports.balancer import Balancer
 from pawl.core.preflight import drift, skew
 from pawl.core.steps import component, controllers
-from pawl.core.steps.control_plane_checks import SERVING, can_drain, serving_blocker
+from pawl.core.steps.control_plane_checks import SERVING, are_crashing, can_drain, serving_blocker
 from pawl.core.steps.executors import performs
 from pawl.core.steps.reachability import wait_for_host
 
@@ -208,7 +208,7 @@ async def leave_balancer(ctx: Context, host: str) -> None:
     nothing is drained.
     """
     state = await ctx.observe(parts=SERVING)
-    if [a.host for a in state.api_servers] == [host]:
+    if [a.host for a in state.api_servers] == [host] or await are_crashing(ctx, host, [COMPONENT]):
         return
 
     async def blocker() -> str | None:

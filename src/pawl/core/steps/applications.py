@@ -86,6 +86,10 @@ def pause_for(
     details = "".join(f"  - {line}\n" for line in lines)
     if before_drain and early_emulation.is_available(ctx.state, ctx.plan.target):
         details += f"{early_emulation.PURPOSE}:\n    {early_emulation.command(ctx.plan.target)}\n"
+    target = ctx.plan.target
+    if ctx.step.action.node and early_emulation.is_available(ctx.state, target):
+        command = f"pawl rollback --to {target.kubernetes} --emulate"
+        details += f"{early_emulation.PURPOSE}:\n    {command}\n"
     summary = (
         f"A check before the drain failed:\n{details}To end the run, use `pawl runs abort`."
         if before_drain

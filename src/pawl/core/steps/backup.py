@@ -45,7 +45,8 @@ async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
     state = await ctx.observe(parts=etcd_health.ETCD)
     host = _source(state, action.host)
     cluster = ctx.ports.config.cluster
-    async with ctx.effect("snapshot", host, on_host=False):
+    # A repair cannot wait for the Lease, and a snapshot only reads.
+    async with ctx.effect("snapshot", host, on_host=ctx.plan.is_repair):
         snapshot = await ctx.ports.etcd.snapshot(host, directory, cluster)
     version = version_of("etcd", member, state) if (member := state.member(host)) else None
     if (source := state.host(host)) and not source.ssh:
@@ -72,7 +73,7 @@ async def _restore_on_host(
     if version and ctx.ports.runtime.delivery("etcd") in ("image", "file"):
         without_ssh = {h.name for h in ctx.state.hosts if not h.ssh}
         for each in ctx.state.voters:  # any member may need etcdutl, which is staged separately
-            if each.host not in without_ssh:
+            if each.host not in without_ssh and (each.host == host or not ctx.plan.is_repair):
                 await staging.stage(
                     ctx, HostComponent(host=each.host, component="etcd", version=str(version))
                 )

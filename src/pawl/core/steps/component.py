@@ -35,10 +35,10 @@ from pawl.core.model.facts.cluster import ClusterState, Host, Installed
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.ports.hosts import HostRelease
 from pawl.core.ports.observer import StatePart
+from pawl.core.preflight.down_components import CRASHES
 from pawl.core.steps import binaries, staging, startup, startup_failure
 from pawl.core.steps.control_plane_checks import stop_conditions
 from pawl.core.steps.reachability import unreachable_reason, wait_for_host
-from pawl.core.steps.startup_failure import CRASHES
 
 HOST_POLL_SECONDS = 2.0
 """The interval in seconds for polling a host while a component with its own health endpoint starts.
@@ -380,7 +380,7 @@ async def stop(
     else:
         release = restart
     redundancy = stop_conditions(ctx, host, {component, *affected}, has_failed=has_failed)
-    timed_by = host if redundancy and not has_failed else ""
+    timed_by = host if redundancy and not (has_failed or ctx.plan.is_repair) else ""
 
     async def check_and_stop() -> None:
         async with gate.destructive(

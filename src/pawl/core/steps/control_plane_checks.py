@@ -7,10 +7,11 @@ from functools import partial
 
 from pawl.core.engine.context import Context
 from pawl.core.engine.gate import Check
+from pawl.core.model.actions import RepairComponent
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated, violated_if
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.observer import StatePart
-from pawl.core.preflight import quorum
+from pawl.core.preflight import down_components, quorum
 from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
 from pawl.core.steps import etcd_health
 
@@ -26,13 +27,17 @@ def stop_conditions(
     """Return the conditions for an outage of these components on a host. Only etcd and the API
     server have any. `has_failed` selects the weaker conditions of an automatic rollback."""
     affected = [name for name in _PARTS if name in components]
-    check = _is_dispensable if has_failed else can_stop
+    check = (
+        _is_dispensable if has_failed or isinstance(ctx.step.action, RepairComponent) else can_stop
+    )
     return [partial(check, ctx, host, affected)] if affected else []
 
 
 async def can_stop(ctx: Context, host: str, components: Collection[str]) -> Verdict:
     """Check in one observation that the cluster can spare the host's etcd member or API server."""
     state = await ctx.observe(parts=frozenset(p for name in components for p in _PARTS[name]))
+    if await are_crashing(ctx, host, components):
+        return HOLDS
     if "etcd" in components and (verdict := _keeps_quorum(host, state)) != HOLDS:
         return verdict
     if API_SERVER not in components:
@@ -42,6 +47,17 @@ async def can_stop(ctx: Context, host: str, components: Collection[str]) -> Verd
         # The watchdog on the load balancer's host can revert a drain.
         return Violated(f"The load balancer sends traffic to {host} again.")
     return _others_serve(ctx, host)
+
+
+async def are_crashing(ctx: Context, host: str, components: Collection[str]) -> bool:
+    """Return whether the host confirms that these components serve nobody, so that their stop needs
+    no redundancy. It is read again only if the last observation suggests that."""
+
+    def are_all_crashing(state: ClusterState) -> bool:
+        return all(down_components.is_crashing(state, host, name) for name in components)
+
+    parts = frozenset(part for name in components for part in _PARTS[name])
+    return are_all_crashing(ctx.state) and are_all_crashing(await ctx.observe(host, parts=parts))
 
 
 async def can_drain(ctx: Context, host: str) -> Verdict:
@@ -82,6 +98,10 @@ async def _is_dispensable(ctx: Context, host: str, components: Collection[str]) 
     Its failure can make etcd and the API unreadable, so it is sufficient that the host reports the
     component as stopped or crashing. The load balancer is not needed.
     """
+    if ctx.plan.is_repair:
+        state = await ctx.observe(host, parts=SERVING | etcd_health.ETCD)
+        if all(down_components.is_down(state, host, name) for name in components):
+            return HOLDS
     state = await ctx.observe(
         host, parts=frozenset({"etcd", "api"} if API_SERVER in components else {"etcd"})
     )
@@ -91,7 +111,7 @@ async def _is_dispensable(ctx: Context, host: str, components: Collection[str]) 
         found, it = state.host(host), state.installed(host, component)
         return not (found and found.reachable) or (it.state == "up" and not it.restarts)
 
-    if "etcd" in components and len(ctx.plan.source.members) > 2:
+    if "etcd" in components and len(ctx.plan.source.members or ctx.plan.source.disks) > 2:
         if member and member.healthy and _is_needed(host, state):
             return Violated(f"etcd member {host} has recovered, and the quorum depends on it.")
         # Members that respond and are all unhealthy have no quorum that the stop could break.

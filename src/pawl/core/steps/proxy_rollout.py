@@ -53,3 +53,20 @@ async def replace_batch(
             await ctx.ports.add_ons.delete_proxy_pods([pod for n in batch if (pod := pods[n])])
         for node, pool in batch.items():
             attempted[pool].add(node)
+
+
+async def replace_stalled_pod(ctx: Context, dead_nodes: int) -> None:
+    """Delete one old pod if all live nodes have an available one. The controller replaces none
+    while the pods of dead nodes use up the DaemonSet's maxUnavailable."""
+
+    async def is_available() -> Verdict:
+        found = await ctx.ports.add_ons.proxy_pods(dead_nodes)
+        return HOLDS if found else Violated("a kube-proxy pod is unavailable.")
+
+    pods = await ctx.ports.add_ons.proxy_pods(dead_nodes)
+    for node, pod in sorted((node, pod) for node, pod in pods.items() if pod)[:1]:
+        with suppress(Temporary):  # The next poll tries again.
+            async with gate.destructive(
+                ctx, "replace-proxies", node, [is_available], on_host=False
+            ):
+                await ctx.ports.add_ons.delete_proxy_pods([pod])

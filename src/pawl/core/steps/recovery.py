@@ -33,6 +33,7 @@ from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
+from pawl.core.preflight import down_components
 from pawl.core.steps import (
     api_server,
     component,
@@ -223,6 +224,12 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
     unsafe_nodes: set[str] = set()
     first_error: StepFailed | None = None
     state = await ctx.observe_all()
+    if not any(a.ready for a in state.api_servers) and down_components.describe_crash_loop(state):
+        # The outage does not end by itself, and an unfinished run prevents an upgrade that ends it.
+        return (
+            "The API is down, so any cordons and temporary changes to workloads remain until the "
+            "next upgrade or rollback."
+        )
     for step in leftovers.unfinished_steps(plan, view):
         try:
             if step.id in view.interrupted and step.action.is_half_complete(state):

@@ -18,6 +18,7 @@ from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plural import abbreviate
 from pawl.core.ports.observer import StatePart
+from pawl.core.preflight.down_components import CRASHES
 from pawl.core.steps import api_server, controllers, etcd_health, startup_failure
 from pawl.core.steps.component import (
     HOST_POLL_SECONDS,
@@ -183,7 +184,7 @@ async def rejoin(ctx: Context, host: str, pods: Collection[str], times: int = 3)
     def crash_loop_reason(state: ClusterState) -> str | None:
         # One restart is caused by the new kubelet. Controllers exit while their API server is down.
         for name in (n for n in pods if n not in CONTROLLERS):
-            if state.installed(host, name).restarts - before[name] > startup_failure.CRASHES:
+            if state.installed(host, name).restarts - before[name] > CRASHES:
                 return f"{name} on {host} is in a crash loop."
         return None
 

@@ -26,11 +26,17 @@ class SimAddOns(SimPort):
         if world.add_ons[workload].roll(images, world.now, len(world.nodes)):
             world.changed("set-images", workload)
 
-    async def proxy_pods(self) -> dict[str, str | None]:
+    async def proxy_pods(self, max_unavailable: int = 1) -> dict[str, str | None]:
         world = await self._call_api()
         proxy = world.add_ons[KUBE_PROXY]
-        if world.observe_add_on(proxy).unready or world.now < max([0.0, *proxy.deleted.values()]):
+        found = world.observe_add_on(proxy)
+        live = [name for name, node in world.nodes.items() if world.hosts[node.host].up]
+        dead = len(world.nodes) - len(live)
+        is_starting = world.now < max([0.0, *proxy.deleted.values()])
+        if is_starting or found.unready > min(dead, max_unavailable):
             return {}
+        if dead >= proxy.max_unavailable:  # The controller replaces no pod.
+            return {node: None if node in proxy.deleted else node for node in live}
         old = proxy.old_nodes(world.now, list(world.nodes))
         return {node: node if node in old else None for node in world.nodes}
 

@@ -56,7 +56,7 @@ class SimAddOn:
         pods, dead = self._pods(nodes), dead if is_daemonset else 0
         outdated = ceil(min(pods, max(0.0, self.complete_at - now) / SECONDS_PER_POD))
         if self.complete_at and dead >= self.max_unavailable:
-            outdated = pods
+            outdated = pods - sum(at <= now for at in self.deleted.values())
         remaining = max(outdated, dead)
         status = f"{self.workload}: {pods - remaining} of {pods} new pods are available"
         return AddOn(

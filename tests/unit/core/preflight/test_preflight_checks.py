@@ -775,7 +775,7 @@ def test_prepared_binaries_do_not_indicate_an_interrupted_upgrade(
     codes = found("", edits.installed(state, host, component, state=process), TARGET)
     assert (codes[failure], interruption in codes) == (B, False)
     switched = edits.installed(
-        state, host, component, state="starting", selected_version=versions[1]
+        state, host, component, state="starting", since=state.taken_at, selected_version=versions[1]
     )
     assert interruption in found("", switched, TARGET)
 

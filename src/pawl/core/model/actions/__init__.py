@@ -47,6 +47,7 @@ from pawl.core.model.actions.nodes import (
     UpgradeNode,
 )
 from pawl.core.model.actions.nodes import NodeAction as NodeAction
+from pawl.core.model.actions.repair import RepairComponent
 from pawl.core.model.actions.staging import StageBinaries
 
 STAGING_ACTIONS = (StageBinaries, StageImages)
@@ -73,6 +74,7 @@ AnyAction = (
     | FinalizeApiServer
     | EmulateApiServer
     | UpgradeController
+    | RepairComponent
     | PublishTemplate
     | ReplaceMachine
     | VerifyGroup

@@ -15,9 +15,10 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import KEEP, Target
 from pawl.core.model.upgrade_record import Part, PreviousVersions, UpgradeRecord
-from pawl.core.model.version import Minor, Version
+from pawl.core.model.version import Minor, Version, release_prefix
 from pawl.core.planning.etcd import needs_downgrade
 from pawl.core.preflight import etcd
+from pawl.core.preflight.down_components import with_unlisted_members
 from pawl.core.preflight.rollback_limits import api_server_versions
 from pawl.core.preflight.versions import running, version_of
 
@@ -91,7 +92,7 @@ def choose_target(
     Raises:
         Refused: A requested version is unknown, or would upgrade etcd.
     """
-    record = None
+    record, state = None, with_unlisted_members(state)
     if request.run or not request.names_version:
         record = next((r for r in history if request.run in ("", r.run)), None)
     release = request.kubernetes
@@ -149,6 +150,9 @@ def _resolve(
     for record in history:
         candidates += [record.kubernetes.previous] if record.kubernetes else []
         candidates += record.etcd
+    for host in (h for h in state.hosts if h.roles != ("worker",)):  # The API may be down.
+        staged = (v for v, files in host.component(component).staged.items() if files)
+        candidates += sorted(filter(None, map(release_prefix, staged)), key=Version.parse)[::-1]
     candidates += chain.from_iterable(map(reversed, versions.values()))
     for version in (*map(Version.parse, candidates), *newest.values()):
         if version.minor_line == minor:

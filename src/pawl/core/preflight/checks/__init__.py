@@ -70,6 +70,8 @@ CODES: dict[str, str] = {
     "PAWL-B006": "a rollback readiness check could not read its data",
     "PAWL-B007": "the old version fails in the rehearsal of the rollback",
     "PAWL-B008": "a running component would not restart in a rollback",
+    "PAWL-B020": "a control plane component is down, and the plan repairs it",
+    "PAWL-B021": "a rollback skips an unavailable worker",
     "PAWL-B009": "pawl has no record of the upgrade",
     "PAWL-B010": "a rollback keeps a component's version",
     "PAWL-B011": "the nodes will be newer than the emulated version",

@@ -19,6 +19,7 @@ from pawl.core.model.facts.groups import Replacement
 from pawl.core.model.plural import counted
 from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.watch import WatchedVolume, WatchEvent
+from pawl.core.preflight import down_components
 from pawl.core.steps import api_server, etcd_health, nodes
 from pawl.core.steps.controllers import release_lease
 from pawl.core.steps.cordons import uncordon
@@ -65,6 +66,8 @@ async def drain_node(ctx: Context, action: ReplaceMachine, *, has_served: bool =
 
 async def leave_service(ctx: Context, action: ReplaceMachine) -> None:
     """Move the machine's API traffic or etcd leadership elsewhere."""
+    if ctx.plan.is_repair and down_components.is_machine_down(await ctx.observe(), action.host):
+        return
     if action.role == "etcd":
         members = (await etcd_health.observe_members(ctx)).voters
         group = ctx.state.group(action.group)

@@ -125,7 +125,7 @@ async def _can_publish(ctx: Context, action: PublishTemplate, control: GroupCont
     await control.describe()
     state, minor = await ctx.observe(), Minor.parse(action.target)
     span = skew.api_range(state)
-    if action.role == "control-plane" and span and span[0] > minor:
+    if action.role == "control-plane" and span and span[0] > minor and not ctx.plan.is_repair:
         if is_unread(state, "nodes"):
             return Unknown("the versions of the kubelets could not be read.")
         workers = (n for n in state.nodes if n.ready and not state.api_server(n.host))

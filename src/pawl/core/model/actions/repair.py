@@ -1,0 +1,48 @@
+"""The action that repairs a control plane component that is down."""
+
+from __future__ import annotations
+
+from pawl.core.model.actions.action import ComponentAction
+from pawl.core.model.actions.api_server import UpgradeApiServer
+from pawl.core.model.actions.controllers import UpgradeController
+from pawl.core.model.actions.etcd_member import UpgradeEtcdMember
+from pawl.core.model.binaries import HostComponent
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.names import Name, OptionalVersion, VersionText
+
+
+class RepairComponent(ComponentAction, frozen=True, kw_only=True, tag="repair-component"):
+    """Start a component that is down with the version `target`, without the Kubernetes API.
+
+    If `source` is the same version, the restart only ends the back-off of a crash loop. A component
+    that has recovered in the meantime is left unchanged.
+    """
+
+    SECONDS = 5.0
+    MUST_PERSIST = False
+    ON_CONTROL_PLANE = True
+
+    host: Name
+    component: Name
+    source: VersionText
+    target: VersionText
+    emulate: OptionalVersion = ""
+
+    def runs(self, state: ClusterState) -> str | None:
+        return self._as_upgrade().runs(state)
+
+    def after(self, state: ClusterState) -> ClusterState:
+        return self._as_upgrade().after(state)
+
+    def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
+        return super().installs(state) if self.source != self.target else ()
+
+    def _as_upgrade(self) -> ComponentAction:
+        host, source, target, emulate = self.host, self.source, self.target, self.emulate
+        if self.component == "etcd":
+            return UpgradeEtcdMember(host=host, source=source, target=target)
+        if self.component == "kube-apiserver":
+            return UpgradeApiServer(host=host, source=source, target=target, emulate=emulate)
+        return UpgradeController(
+            host=host, component=self.component, source=source, target=target, emulate=emulate
+        )

@@ -1,0 +1,226 @@
+"""Plans the repair of the control plane components that are down.
+
+Every other step needs a working control plane, so the repair is a plan of its own. The rest is
+planned afterward. A component that is down serves nobody, so the limit of one outage at a time and
+the version skew policy do not delay its repair.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from pawl.core.model.actions import RepairComponent, ReplaceMachine, StageBinaries
+from pawl.core.model.actions.action import Action
+from pawl.core.model.facts import flags, machines
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.groups import Group
+from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.plan import REPAIR_PREFIX, Phase, Plan, Target
+from pawl.core.model.upgrade_record import PreviousVersions
+from pawl.core.model.version import Minor, Version, minor_of
+from pawl.core.planning import groups
+from pawl.core.planning.backups import back_up
+from pawl.core.planning.draft import Draft
+from pawl.core.planning.etcd import needs_downgrade
+from pawl.core.preflight import down_components as down
+from pawl.core.preflight import rollback_limits
+from pawl.core.preflight.down_components import API_SERVER
+
+_SNAPSHOT_REASON = "Takes a snapshot before the old version changes any object."
+
+
+def find_repairs(state: ClusterState, target: Target) -> list[RepairComponent]:
+    """Return the repairs in their order, or [] if the target changes no component that is down."""
+    state = projected = down.with_unlisted_members(state)
+    # The first host gets its controllers before the second one gets its API server.
+    places = [(host, "etcd") for host in down.hosts_of(state, "etcd")]
+    places += [(a.host, name) for a in state.api_servers for name in down.COMPONENTS[1:]]
+    repairs: list[RepairComponent] = []
+    is_needed = False
+    for host, name in places:
+        it = state.installed(host, name)
+        if not (it.stopped_by_pawl or down.is_down(state, host, name)):
+            continue
+        can_start = it.selected_version and (not it.pod or state.installed(host, "kubelet").up)
+        if not can_start or down.lacks_dependency(projected, host, name):
+            continue
+        is_consequence = down.lacks_dependency(state, host, name)
+        source = it.selected_version
+        version = _replacement(state, target, host, name) or source
+        if is_consequence and name == API_SERVER:
+            version = source  # Only its etcd is known to be broken.
+        if version == source and not (is_consequence or it.stopped_by_pawl):
+            continue
+        is_needed |= version != source and not (is_consequence or it.stopped_by_pawl)
+        # Ending the emulation of an older version would finalize an upgrade without its approval.
+        emulated = minor_of(flags.emulated_minor(it.flags))
+        emulate = str(emulated) if emulated and emulated < Minor.parse(version) else ""
+        repairs.append(
+            RepairComponent(
+                host=host, component=name, source=source, target=version, emulate=emulate
+            )
+        )
+        projected = repairs[-1].after(projected)
+    return repairs if is_needed else []
+
+
+def _replacement(state: ClusterState, target: Target, host: str, name: str) -> str | None:
+    """Return the target's release of a component if it can start without any other change."""
+    release = target.etcd if name == "etcd" else target.kubernetes
+    parts = {"etcd": ["etcd"], API_SERVER: ["control-plane"]}
+    if not release or not any(
+        map(target.includes, parts.get(name, ["control-plane", "controllers"]))
+    ):
+        return None
+    installed = state.installed(host, name)
+    current, wanted = Version.parse(installed.selected_version), Version.parse(release)
+    if not target.previous:  # Only a crash loop justifies an upgrade without its preflight checks.
+        is_patch = wanted > current and wanted.minor_line == current.minor_line
+        return release if is_patch and installed.restarts >= down.CRASHES else None
+    if wanted >= current or (name == API_SERVER and target.emulate):
+        return None
+    if name == "etcd":
+        changes_minor = wanted.minor_line < current.minor_line
+        if changes_minor and needs_downgrade(state, wanted):
+            return None
+        return None if etcd_data_blocker(state, str(current), release) else release
+    return None if rollback_limits.downgrade_blocker(state, wanted.minor_line) else release
+
+
+def etcd_data_blocker(state: ClusterState, source: str, target: str) -> str | None:
+    """Return why etcd `target` may be unable to read the data of a member that ran `source`."""
+    minor = Minor.parse(target)
+    if minor >= Minor.parse(source):
+        return None
+    if reported := [m for member in state.members if (m := minor_of(member.cluster_version or ""))]:
+        if max(reported) <= minor:
+            return None
+        return f"the cluster version is already {max(reported)}, so etcd {target} cannot start."
+    # The cluster version cannot rise while a member runs the old binary.
+    for host in down.hosts_of(state, "etcd"):
+        it = state.installed(host, "etcd")
+        is_stable = it.state == "up" and state.taken_at - it.since >= down.STARTUP_SECONDS
+        if is_stable and minor_of(it.running_version) == minor:
+            return None
+    return f"the cluster version is unknown, so etcd {target} may be unable to read the data."
+
+
+def add_machine_repairs(draft: Draft) -> None:
+    """Add the steps that replace a group's broken machines with machines of the previous version.
+
+    Only the Lease fences a group, so at least one API server must be ready.
+    """
+    state, target = draft.state, draft.target
+    if target.emulate or not (
+        target.previous and any(server.ready for server in state.api_servers)
+    ):
+        return
+    for group in (g for g in state.groups if g.role != "worker" and draft.includes(g.role)):
+        release = target.etcd if group.role == "etcd" else target.kubernetes
+        if not (release and (broken := _broken_machines(state, group, release))):
+            continue
+        version = Version.parse(release)
+        source = groups.newer_template(draft, group, version)
+        if not source or Version.parse(source) <= version:
+            continue
+        if group.role == "etcd":
+            if needs_downgrade(state, version) or etcd_data_blocker(state, source, release):
+                continue
+        elif rollback_limits.downgrade_blocker(state, version.minor_line):
+            continue
+        back_up(draft, f"{_phase(group.role)}/{release}/backup", _SNAPSHOT_REASON)
+        groups.publish(draft, group, version, source=source)
+        for host in broken:
+            draft.add(
+                f"{REPAIR_PREFIX}{group.name}/{host}",
+                groups.replacement(draft, group, host, version),
+                phase=_phase(group.role),
+                why="Replaces this machine, on which a component is down.",
+                keep=True,
+            )
+
+
+def _broken_machines(state: ClusterState, group: Group, release: str) -> list[str]:
+    names = [machine.name for machine in group.active]
+    if machines.in_replacement(state).intersection(names):
+        return []  # An ordinary plan completes or reverts that replacement first.
+    return [
+        name
+        for name in names
+        if not machines.is_release(machines.running_version(state, group.role, name), release)
+        if down.is_machine_down(state, name)
+        or any(c.host == name and not c.healthy for c in state.controllers)
+    ]
+
+
+def lowers_served_version(state: ClusterState, repairs: Sequence[Action]) -> bool:
+    """Return whether an API server starts on data that a later minor version has written."""
+    return any(
+        rollback_limits.is_finalized(state, Minor.parse(it.target))
+        for it in repairs
+        if (isinstance(it, RepairComponent) and it.component == API_SERVER)
+        or (isinstance(it, ReplaceMachine) and it.role == "control-plane")
+    )
+
+
+def add_repairs(draft: Draft, repairs: Sequence[RepairComponent]) -> None:
+    """Add the steps of the repairs, and a snapshot before the old version can change any object."""
+    needs_snapshot = lowers_served_version(draft.state, repairs)
+    for action in repairs:
+        if needs_snapshot and action.component == API_SERVER:
+            back_up(draft, f"control-plane/{action.target}/backup", _SNAPSHOT_REASON)
+            needs_snapshot = False
+        host, name = action.host, action.component
+        if action.source != action.target:
+            add_staging(draft, StageBinaries(host=host, component=name, version=action.target))
+        why = f"Starts {name} {action.target} over SSH, unless it has recovered."
+        draft.add(f"{REPAIR_PREFIX}{name}/{host}", action, phase=_phase(name), why=why)
+
+
+def add_staging(draft: Draft, action: StageBinaries) -> None:
+    """Add a staging step that runs while the control plane is down."""
+    step = f"{REPAIR_PREFIX}stage/{action.component}/{action.host}"
+    why = "Stages the binary, and checks that it accepts the current flags."
+    draft.add(step, action, phase=_phase(action.component), why=why, keep=True)
+
+
+def _phase(component: str) -> Phase:
+    return "etcd" if component == "etcd" else "control-plane"
+
+
+def warnings(state: ClusterState, actions: Sequence[Action]) -> list[Finding]:
+    """Return a warning for each component or machine whose version a repair changes."""
+    found = []
+    for it in actions:
+        if not isinstance(it, RepairComponent | ReplaceMachine) or it.source == it.target:
+            continue
+        message = f"is down with version {it.source}, and changes to {it.target}."
+        if lowers_served_version(state, [it]):
+            message += " Newer nodes violate the version skew policy until they are rolled back."
+        remedy = "This plan only repairs the control plane. The rest is planned afterward."
+        subject = Subject(
+            it.component if isinstance(it, RepairComponent) else it.role, host=it.host
+        )
+        found.append(finding("B020", subject, message, remedy, warn=True))
+    return found
+
+
+def repair_advice(plan: Plan, run: str, state: ClusterState) -> str | None:
+    """Name a crash loop that a rollback of this run would end, and the command for it."""
+    if not (cause := down.describe_crash_loop(state)):
+        return None
+    target = plan.target
+    command = f"pawl rollback {run}"
+    if target.previous:
+        versions = Target(kubernetes=target.kubernetes, etcd=target.etcd)
+        command = f"pawl rollback {versions.options}"
+    else:
+        old = plan.source.releases
+        kubernetes, etcd = old.get("kubernetes", ""), old.get("etcd", "")
+        target = Target(kubernetes=kubernetes, etcd=etcd, previous=PreviousVersions())
+    if not find_repairs(state, replace(target, only=(), emulate=UNSET)):
+        return None
+    return f"{cause} To repair it with the previous version:\n    {command} --yes"

@@ -1,0 +1,89 @@
+"""Explains the outages that an operator must end before pawl can roll back."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from pawl.core.model.facts.cluster import ClusterState, Host
+from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.plan import Target
+from pawl.core.model.plural import abbreviate
+from pawl.core.model.version import Version
+from pawl.core.planning.repair import find_repairs
+from pawl.core.preflight import down_components as down
+from pawl.core.preflight import quorum
+from pawl.core.preflight.excluded_workers import Exclusion
+
+
+def instructions(state: ClusterState, target: Target) -> Iterator[str]:
+    """Yield the remedy for each lost host, and for each component that the target cannot repair."""
+    if find_repairs(state, replace(target, only=(), emulate=UNSET)):
+        options = Target(kubernetes=target.kubernetes, etcd=target.etcd).options
+        yield f"The control plane is broken. To roll it back too:\n    pawl rollback {options}"
+        return
+    for host in state.hosts:
+        if host.ssh_failed and {"etcd", "control-plane"} & set(host.roles):
+            yield _lost_host(host, state)
+        elif host.ssh_failed and host.roles == ("worker",) and state.node_on(host.name):
+            yield f"Restore SSH access to {host.name}, or power it off so that pawl skips it."
+    for name in down.COMPONENTS:
+        hosts = [h for h in down.hosts_of(state, name) if not down.lacks_dependency(state, h, name)]
+        if broken := [host for host in hosts if down.is_down(state, host, name)]:
+            it = state.installed(broken[0], name)
+            option = "--etcd" if name == "etcd" else "--to"
+            yield (
+                f"{name} {it.version} is down on {abbreviate(broken)}, and this rollback has no "
+                f"other version that can start there. Check {it.log_hint} and fix the cause. If a "
+                f"later patch release fixes it, run `pawl upgrade {option} VERSION`."
+            )
+    for group in (g for g in state.groups if g.role != "worker"):
+        name = "etcd" if group.role == "etcd" else down.API_SERVER
+        unhealthy = (m.name for m in group.active if not down.is_healthy(state, m.name, name))
+        if broken := [host for host in unhealthy if not down.lacks_dependency(state, host, name)]:
+            version = (target.etcd if name == "etcd" else target.kubernetes) or "a working release"
+            yield (
+                f"{name} does not respond on {abbreviate(broken)}, and pawl has no SSH access "
+                f"there. Check that it is down. Then set the template of group {group.name} to "
+                f"{version}, replace these machines one at a time"
+                f"{' with their data disks' if name == 'etcd' else ''}, and repeat this command."
+            )
+
+
+def _lost_host(host: Host, state: ClusterState) -> str:
+    name = host.name
+    if any(down.is_healthy(state, name, component) for component in ("etcd", down.API_SERVER)):
+        return f"{name} is running, but is unreachable over SSH. Restore SSH access to it."
+    member, node = state.member(name), state.node_on(name)
+    steps = ["Power it off permanently, because it must not return with the new version."]
+    if member and quorum.has_quorum(state):
+        steps.append(f"On another member, run `etcdctl member remove {member.member_id}`.")
+    if node:
+        steps.append(f"Run `kubectl delete node {shlex.quote(node.name)}`.")
+    if "control-plane" in host.roles:
+        steps.append("Remove its backend from the API load balancer.")
+    steps.append("Remove it from `hosts` in pawl.yaml.")
+    if member and not quorum.has_quorum(state):
+        steps.append("etcd has no quorum, so restore a snapshot with `pawl etcd restore FILE`.")
+    steps.append("Repeat this command, and add a new host after the rollback.")
+    numbered = (f"    {number}. {step}" for number, step in enumerate(steps, 1))
+    summary = f"Bring {name} back, and repeat this command. If it is permanently lost:"
+    return "\n".join([summary, *numbered])
+
+
+def skipped_workers(excluded: Exclusion, target: Target) -> Iterator[Finding]:
+    """Yield a warning for each unavailable worker that keeps a version that the target reverts."""
+    for worker in excluded.unavailable if target.kubernetes else ():
+        if any(target.reverts_node(Version.parse(version)) for version in worker.versions):
+            node = shlex.quote(worker.node)
+            yield finding(
+                "B021",
+                Subject("node", worker.node),
+                f"{worker.problem}, so it is skipped, and may be newer than the API servers.",
+                f"Run `kubectl cordon {node}` before it returns. Then run `pawl rollback --to "
+                f"{target.kubernetes} --node {node}`, and uncordon it.",
+                warn=True,
+            )

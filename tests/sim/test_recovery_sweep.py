@@ -1,0 +1,140 @@
+"""The new version breaks a component, and pawl's advice leads back to a healthy cluster."""
+
+from __future__ import annotations
+
+from itertools import product
+from math import inf
+from typing import Any
+
+import pytest
+
+from pawl.core.model.kube.facts import AdmissionWebhook
+from pawl.simulator.kubernetes.pods import Deployment
+from support.sampling import sampled
+from support.sim.drill import API, NEW, OLD, Drill
+from support.sim.harness import virtual
+from support.sim.recovery import (
+    ROLL_BACK,
+    first_advice,
+    follow_advice,
+    runs_everywhere,
+    small_drill,
+)
+
+LAYOUTS: dict[str, dict[str, Any]] = {
+    "kubeadm": {},
+    "units": {"kubeadm": False},
+    "groups": {"groups": ("etcd", "control-plane", "worker")},
+}
+COMPONENTS = {
+    "api": API,
+    "manager": "kube-controller-manager",
+    "scheduler": "kube-scheduler",
+    "kubelet": "kubelet",
+    "etcd": "etcd",
+}
+PHASES = {
+    "soak": ("api", "etcd"),
+    "nodes": ("api", "manager"),
+    "external": ("api", "manager", "scheduler", "kubelet"),
+}
+"""The components that fail in the first soak, in the drains, or after another tool's upgrade."""
+NEW_ETCD = "3.6.14"
+MANUAL = {
+    "groups-api-3": "Only the Lease fences a group, and it needs an API server.",
+    "groups-etcd-2": "The same, because no API server is ready without quorum.",
+}
+"""The states that need a manual repair, with the reason. test_repair.py has two more: a lost
+control plane host, and an etcd member whose data the old version can no longer read."""
+
+
+def cases() -> list[str]:
+    found = []
+    for layout, phase, fault, count in product(LAYOUTS, PHASES, ("crash", "unready"), (1, 2, 3)):
+        for component in PHASES[phase]:
+            if fault == "unready" and component in ("manager", "scheduler"):
+                continue  # On a real host, pawl observes only whether their process runs.
+            # There are two workers. A soak has two new etcd members, or one new group machine.
+            most = 2 if component in ("kubelet", "etcd") else 3
+            if count <= (1 if (layout, phase, component) == ("groups", "soak", "api") else most):
+                found.append(f"{layout}-{component}-{count}-{phase}-{fault}")
+    return found
+
+
+def upgraded_hosts(drill: Drill, component: str) -> list[str]:
+    return [
+        name
+        for name, host in drill.world.hosts.items()
+        if drill.world.runs(name, component) and host.units[component].version in (NEW, NEW_ETCD)
+        if component != "kubelet" or host.roles == ("worker",)
+    ]
+
+
+def inject(drill: Drill, component: str, count: int, fault: str) -> None:
+    hosts = upgraded_hosts(drill, component)[:count]
+    assert len(hosts) == count
+    for name in hosts:
+        unit = drill.world.hosts[name].units[component]
+        if fault == "crash":
+            drill.crash(component, name)
+        else:
+            drill.world.never_ready.add((f"{component}@{name}", unit.version))
+            drill.world.excused.add(name)
+            unit.ready_at = inf
+
+
+@pytest.mark.parametrize("case", sampled(cases(), "units-api-2-soak-crash"))
+@virtual
+async def test_following_the_first_advice_repairs_the_cluster(case: str) -> None:
+    layout, name, count, phase, fault = case.split("-")
+    component, line = COMPONENTS[name], ROLL_BACK
+    drill = await small_drill(NEW if phase == "external" else OLD, **LAYOUTS[layout])
+
+    def is_due() -> bool:
+        if phase == "nodes":
+            return bool(upgraded_hosts(drill, "kubelet"))
+        needed = 2 if name == "etcd" else 1 if layout == "groups" else 3
+        return len(upgraded_hosts(drill, component)) >= needed
+
+    if phase == "external":
+        inject(drill, component, int(count), fault)
+    else:
+        if layout == "groups":
+            assert await drill.pawl("check waive PAWL-G008 '*' --reason tested") == 0
+        soaks = drill.settings["policy"]["soak"]
+        soaks.update({"node": 90} if phase == "nodes" else {"control_plane": 180, "etcd": 90})
+        drill.once(is_due, lambda: inject(drill, component, int(count), fault), 30)
+        target = f"--etcd {NEW_ETCD}" if name == "etcd" else f"--to {NEW} --etcd keep"
+        assert await drill.pawl(f"upgrade {target} --yes") != 0
+        assert "down" in drill.versions(component)
+        line = first_advice(drill.out)
+        soaks.update(control_plane=2, etcd=2)
+    await drill.wait(120)
+    if f"{layout}-{name}-{count}" in MANUAL:
+        changes = len(drill.world.changes)
+        assert await drill.pawl(line) != 0
+        assert "set the template of group" in drill.out
+        assert len(drill.world.changes) == changes
+        return
+    await follow_advice(drill, line, lambda: runs_everywhere(drill))
+    has_deleted_all_nodes = (layout, name, count) == ("groups", "kubelet", "2")  # As advised.
+    assert drill.world.pods.lowest["web"] > 0 or has_deleted_all_nodes
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("layout", ["kubeadm", "units"])
+@virtual
+async def test_following_the_first_advice_repairs_a_webhook_without_an_outage(layout: str) -> None:
+    drill = await small_drill(**LAYOUTS[layout])
+    pods, backend = (
+        drill.world.pods,
+        Deployment("policy", "hook", 2, service=True, breaks_on="1.34"),
+    )
+    drill.deploy(backend)
+    pods.webhooks = (
+        AdmissionWebhook(name="p", service="policy/hook", pods=True, resources=("pods",)),
+    )
+    drill.rejects_pods = lambda: "1.33" not in drill.serves()
+    await follow_advice(drill, ROLL_BACK, lambda: pods.serving(backend) == 2)
+    await follow_advice(drill, ROLL_BACK, lambda: runs_everywhere(drill))
+    assert pods.lowest["web"] > 0

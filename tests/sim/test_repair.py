@@ -1,0 +1,177 @@
+"""The repair of a broken control plane, and its limits."""
+
+from __future__ import annotations
+
+import re
+from functools import partial
+
+import pytest
+
+from pawl.core.model.facts.add_ons import KUBE_PROXY
+from pawl.simulator.world import World
+from support.sampling import full
+from support.sim.drill import API, CONTROL_PLANE, NEW, OLD, Drill
+from support.sim.harness import Crash, virtual
+from support.sim.recovery import (
+    ROLL_BACK,
+    first_advice,
+    follow_advice,
+    runs_everywhere,
+    small_drill,
+)
+
+MANAGER = "kube-controller-manager"
+
+
+async def crashed(component: str, *hosts: str) -> Drill:
+    drill = await small_drill()
+    drill.crash(component, *hosts)
+    await drill.wait(120)
+    return drill
+
+
+def kill(_: World) -> None:
+    raise Crash
+
+
+@pytest.mark.parametrize("line", ["run", full(ROLL_BACK)])
+@virtual
+async def test_killed_repair_without_the_api_has_a_snapshot_and_continues(line: str) -> None:
+    drill = await crashed(API, *CONTROL_PLANE)
+    for name in (MANAGER, "kube-scheduler"):  # They exit without their API server.
+        drill.crash(name, *CONTROL_PLANE)
+    assert await drill.pawl(ROLL_BACK) != 0
+    assert "PAWL-B006" in drill.out
+    assert drill.world.changes == []
+    drill.world.on("after", "stop", f"cp-1/{API}", kill)
+    assert await drill.pawl(first_advice(drill.out)) == 0
+    with pytest.raises(Crash):
+        await drill.pawl(ROLL_BACK)
+    assert "snapshot" in [change.verb for change in drill.world.changes]
+    assert await drill.pawl(line) == 0
+    assert runs_everywhere(drill)
+    assert await drill.pawl("rollback --to 1.32.5") != 0
+    assert "minimum compatibility version" in drill.out
+
+
+@virtual
+async def test_component_that_has_recovered_is_not_repaired() -> None:
+    drill = await crashed(API, "cp-2")
+    await drill.pawl(f"rollback --to {OLD}")
+    (digest,) = re.findall(r"pawl approve (\w+)", drill.out)
+    recover = partial(drill.cluster.run_component, drill.world.hosts["cp-2"], API, NEW)
+    drill.world.on("after", "stage", f"cp-2/{API} {OLD}", lambda _: recover())
+    drill.world.on("before", "stop", f"cp-2/{MANAGER}", kill)  # The ordinary rollback has begun.
+    await drill.pawl(f"approve {digest}")
+    with pytest.raises(Crash):
+        await drill.pawl(f"run {digest}")
+    assert drill.versions(API) == [NEW] * 3
+
+
+@virtual
+async def test_old_etcd_is_not_started_on_newer_data() -> None:
+    drill = await small_drill(etcd_version="3.6.14")
+    drill.crash("etcd", "cp-2")
+    await drill.wait(120)
+    assert await drill.pawl("rollback --etcd 3.5.33 --yes") != 0
+    assert "pawl upgrade --etcd VERSION" in drill.out
+    assert drill.world.changes == []
+
+
+@virtual
+async def test_etcd_patch_is_reverted_without_a_member_list() -> None:
+    drill = await small_drill(etcd_version="3.6.14")
+    world = drill.world
+    drill.crash("etcd", *CONTROL_PLANE)
+    world.crash_loop(world.hosts["cp-1"], API)
+    world.silent.add("etcd member list")
+    drill.once(world.etcd.has_quorum, world.silent.clear)
+    await drill.wait(120)
+    assert await drill.pawl("rollback --etcd 3.6.13 --yes") == 0
+    assert (drill.versions("etcd"), drill.versions(API)) == (["3.6.13"] * 3, [NEW] * 3)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("component", [API, MANAGER])
+@virtual
+async def test_upgrade_to_a_fixed_patch_release_ends_a_crash_loop(component: str) -> None:
+    drill = await crashed(component, *CONTROL_PLANE)
+    assert await drill.pawl("upgrade --to 1.34.3 --etcd keep --yes") == 0
+    assert runs_everywhere(drill, "1.34.3")
+    assert drill.world.violations == []
+
+
+@virtual
+async def test_crash_loop_is_not_an_interrupted_upgrade() -> None:
+    drill = await crashed(MANAGER, *CONTROL_PLANE)
+    for name in CONTROL_PLANE:
+        drill.world.hosts[name].staged[MANAGER][OLD] = drill.world.release(MANAGER, OLD)
+    assert await drill.pawl("plan --to 1.35.1") != 0
+    assert "PAWL-C007" in drill.out
+    assert "interrupted" not in drill.out
+
+
+@pytest.mark.full
+@virtual
+async def test_dead_worker_is_skipped_and_rolled_back_when_it_returns() -> None:
+    drill = await crashed(API, "cp-2")
+    drill.world.power_off("worker-2")
+    await drill.wait(120)
+    assert await drill.pawl(ROLL_BACK) == 1
+    assert "Skipped nodes: worker-2" in drill.out
+    assert runs_everywhere(drill)
+    assert drill.world.observe_add_on(drill.world.add_ons[KUBE_PROXY]).outdated == 1
+    line = re.findall(r"`pawl (rollback [^`]+ --node worker-2)`", drill.out)[0]
+    drill.world.nodes["worker-2"].unschedulable = True
+    drill.world.boot("worker-2")
+    await drill.wait(60)
+    assert await drill.pawl(f"{line} --yes") == 0
+    assert runs_everywhere(drill)
+
+
+@virtual
+async def test_lost_control_plane_host_gets_complete_steps_after_the_other_repairs() -> None:
+    drill = await crashed(API, "cp-1")
+    world = drill.world
+    world.power_off("cp-2")
+    await drill.wait(120)
+    await follow_advice(drill, ROLL_BACK, lambda: drill.versions(API) == [OLD, NEW])
+    for step in ("member remove 222", "delete node cp-2", "load balancer", "pawl.yaml"):
+        assert step in drill.out
+    for each in (world.etcd.members, world.nodes, world.balancer, world.hosts):
+        del each["cp-2"]
+    drill.settings["hosts"] = [h for h in drill.settings["hosts"] if h["name"] != "cp-2"]
+    assert await drill.pawl(f"rollback --to {OLD}") == 0
+
+
+@pytest.mark.full
+@virtual
+async def test_abort_and_snapshot_restore_are_available_without_the_api() -> None:
+    drill = await small_drill(OLD)
+    drill.world.on("after", "start", "worker-1/kubelet", lambda _: drill.crash(API, *CONTROL_PLANE))
+    assert await drill.pawl(f"upgrade --to {NEW} --etcd keep --yes") != 0
+    await drill.pawl("runs abort")
+    assert "The API is down, so any cordons" in drill.out
+    await drill.pawl("rollback")
+    (restore,) = re.findall(r"pawl (rollback .*--restore .*)", drill.out)
+    del drill.world.hosts["cp-1"].staged[API][OLD]
+    await drill.pawl(f"{restore} --yes")
+    assert await drill.pawl(restore) == 0
+    assert "--allow-data-loss" in drill.out
+
+
+@pytest.mark.full
+@virtual
+async def test_rollback_that_fails_briefly_is_resumed_without_a_restore() -> None:
+    drill = await small_drill()
+    world = drill.world
+    drill.settings["policy"]["soak"]["control_plane"] = 60
+    world.api_services["v1beta1.metrics.k8s.io"] = "MissingEndpoints"  # It must not block.
+    is_emulating = lambda: drill.serves() == ["1.33"] * 3  # noqa: E731
+    drill.once(is_emulating, lambda: world.briefly(60, world.unready, "cp-2"), 15)
+    assert await drill.pawl(ROLL_BACK) != 0
+    assert "restoring" not in drill.out
+    assert first_advice(drill.out).startswith("run")
+    await drill.wait(60)
+    await drill.pawl("run")
+    assert runs_everywhere(drill)
