@@ -129,6 +129,12 @@ SHARDS = {
         artifacts="cluster",
         newest=False,
     ),
+    "rescue": Tier(
+        "Rollbacks that repair crashing API servers and controller managers, and a broken webhook",
+        exclusive_labs=_labs("rescue"),
+        artifacts="cluster",
+        newest=False,
+    ),
     "immutable": Tier(
         "A killed upgrade from 1.30 to 1.31 that replaces every machine, without SSH",
         exclusive_labs=_labs("immutable"),

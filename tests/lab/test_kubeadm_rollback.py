@@ -8,15 +8,14 @@ from typing import Any
 
 import pytest
 
-from lab.cluster import Lab
 from lab.kubeadm.releases import PAUSE
 from lab.versions import resolve
 from support.lab.api_user import CONFIG_MAPS, ApiUser
 from support.lab.census import Key, lost_objects, take_census
-from support.lab.discovery import run_init, with_lab_settings
+from support.lab.discovery import workstation
 from support.lab.fault_injection import Cluster
 from support.lab.health import wait_until_healthy
-from support.lab.kubeadm import KUBECTL, PROBES, assert_runs
+from support.lab.kubeadm import KUBECTL, assert_runs
 from support.lab.machines import LabMaker
 from support.lab.pawl_process import Event, Pawl, PawlRun
 from support.lab.version_results import assert_no_user_impact, record
@@ -28,15 +27,6 @@ WRITTEN = Key("configmaps", "default", "after-upgrade")
 ANNOUNCED = {("PAWL-B002", "DeviceClass accelerator"), ("PAWL-B003", "Deployment default/limited")}
 POD_RESOURCES = {"limits": {"memory": "64Mi"}}
 RUN_SECONDS = 7200
-
-
-def workstation(lab: Lab, directory: Path, minors: tuple[str, str]) -> Pawl:
-    """Return pawl with a new configuration and an empty journal."""
-    directory.mkdir()
-    known, _ = run_init(lab, directory)
-    pawl = Pawl(lab, with_lab_settings(directory, known.artifacts, probes=PROBES))
-    pawl.minors = minors
-    return pawl
 
 
 def upgrade(pawl: Pawl, version: str) -> None:

@@ -16,6 +16,7 @@ from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.model.settings.config import Config
 from support.lab.fault_injection import QUICK, merged
 from support.lab.health import wait_until_healthy
+from support.lab.kubeadm import PROBES
 from support.lab.pawl_process import Pawl
 
 
@@ -58,3 +59,12 @@ def initialized_pawl(lab: Lab, directory: Path, **over: Any) -> Pawl:
     known, _ = run_init(lab, directory)
     settings = merged({"policy": QUICK}, over)
     return Pawl(lab, with_lab_settings(directory, known.artifacts, **settings))
+
+
+def workstation(lab: Lab, directory: Path, minors: tuple[str, str]) -> Pawl:
+    """Return pawl with a new configuration and an empty journal."""
+    directory.mkdir()
+    known, _ = run_init(lab, directory)
+    pawl = Pawl(lab, with_lab_settings(directory, known.artifacts, probes=PROBES))
+    pawl.minors = minors
+    return pawl

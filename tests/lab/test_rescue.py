@@ -1,0 +1,128 @@
+"""A workstation without the journal repairs a kubeadm cluster that a completed upgrade broke."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from lab.probe import wait
+from lab.versions import resolve
+from lab.workloads import NAMESPACE
+from support.lab.discovery import workstation
+from support.lab.fault_injection import Cluster, Writer
+from support.lab.health import wait_until_healthy
+from support.lab.kubeadm import KUBECTL, assert_runs, images
+from support.lab.machines import LabMaker
+from support.lab.pawl_process import Pawl, PawlRun
+from support.lab.rescue import CONTROL_PLANE, crashing, webhook_that_needs
+from support.lab.service_user import ServiceUser
+from support.versions import PREBUILT
+
+OLD, NEW = PREBUILT
+MINORS = ("1.33", "1.34")
+API, MANAGER = "kube-apiserver", "kube-controller-manager"
+ROLL_BACK = ("rollback", "--to", OLD, "--yes", "--no-probe")
+"""The tests measure the user impact with their own clients."""
+
+
+def upgrade(pawl: Pawl, version: str) -> None:
+    pawl.plan("--to", version, "--etcd", "keep")
+    pawl.run()
+
+
+def upgraded(make: LabMaker, at: Path, minors: tuple[str, str] = MINORS) -> tuple[Cluster, Pawl]:
+    """Return a cluster after a completed upgrade, and a workstation that did not run it."""
+    shape = {"layout": "kubeadm", "control_planes": 3, "workers": 2}
+    lab = make(f"s{minors[0][2:]}", kubernetes=minors[0], to=minors[1:], **shape)
+    upgrade(workstation(lab, at / "first", minors), resolve("kubernetes", minors[1]))
+    wait_until_healthy(lab)
+    return Cluster(lab, at), workstation(lab, at / "second", minors)
+
+
+@contextmanager
+def without_user_impact(cluster: Cluster) -> Iterator[None]:
+    """Fail if an acknowledged write is lost, or a request to the replicated application fails."""
+    with Writer(cluster) as writer, ServiceUser(cluster.lab) as user:
+        yield
+    print(f"{len(writer.acknowledged)} writes, {user.requests['web']} requests", flush=True)
+    assert writer.acknowledged
+    assert writer.lost() == set()
+    assert user.requests["web"]
+    assert user.failures["web"] == []
+
+
+def kubelets(cluster: Cluster) -> dict[str, str]:
+    nodes = json.loads(cluster.ssh("cp-1", *KUBECTL, "get", "nodes", "-o", "json"))["items"]
+    return {n["metadata"]["name"]: n["status"]["nodeInfo"]["kubeletVersion"][1:] for n in nodes}
+
+
+def test_all_controller_managers_crash(reused_lab: LabMaker, tmp_path: Path) -> None:
+    cluster, pawl = upgraded(reused_lab, tmp_path)
+    with crashing(cluster, MANAGER, NEW, *CONTROL_PLANE), without_user_impact(cluster):
+        print(pawl(*ROLL_BACK, "--only", "controllers"))
+        wait_until_healthy(cluster.lab)
+    expected = {f"{MANAGER}:v{OLD}"}
+    wait(
+        "the mirror pods",
+        lambda: images(cluster, "kube-system", f"component={MANAGER}") == expected,
+    )
+
+
+def test_all_api_servers_crash_and_pawl_is_killed(reused_lab: LabMaker, tmp_path: Path) -> None:
+    cluster, pawl = upgraded(reused_lab, tmp_path)
+    with crashing(cluster, API, NEW, *CONTROL_PLANE), without_user_impact(cluster):
+        refused = pawl.ended(*ROLL_BACK)
+        assert "PAWL-B006" in refused.stderr, refused
+        (acceptance,) = re.findall(r"pawl (check waive .*)", refused.stderr)
+        pawl(*shlex.split(acceptance))
+        pawl.digest = pawl.json("rollback", "--to", OLD)["digest"]
+        pawl("approve", pawl.digest)
+        run = PawlRun(pawl, "--no-probe")
+        assert run.kill_at(lambda event: event.get("effect") == "switch"), run.diagnostics()
+        print(pawl(*ROLL_BACK))
+    assert_runs(cluster, OLD)
+
+
+def test_one_api_server_crashes_and_a_worker_is_off(reused_lab: LabMaker, tmp_path: Path) -> None:
+    cluster, pawl = upgraded(reused_lab, tmp_path)
+    cluster.lab.add("worker-3", "worker", versions={"kubernetes": NEW})
+    wait_until_healthy(cluster.lab)
+    cluster.lab.power_off("worker-3")
+    is_lost = ("wait", "node/worker-3", "--for=condition=Ready=Unknown", "--timeout=5m")
+    with crashing(cluster, API, NEW, "cp-2"):
+        cluster.ssh("cp-1", *KUBECTL, *is_lost)
+        with without_user_impact(cluster):
+            print(output := pawl(*ROLL_BACK, ok=(1,)))  # A skipped node is not a success.
+    assert kubelets(cluster) == dict.fromkeys(kubelets(cluster), OLD) | {"worker-3": NEW}
+    assert "--node worker-3" in output
+    cluster.lab.power_on("worker-3")
+    wait_until_healthy(cluster.lab)
+    print(pawl(*ROLL_BACK, "--node", "worker-3"))
+    assert_runs(cluster, OLD)
+
+
+@pytest.mark.irreversible
+@pytest.mark.parametrize("minors", [MINORS, ("1.32", "1.33")], ids="-".join)
+def test_webhook_works_only_with_the_old_version(
+    minors: tuple[str, str], reused_lab: LabMaker, tmp_path: Path
+) -> None:
+    cluster, pawl = upgraded(reused_lab, tmp_path, minors)
+    create = shlex.join((*KUBECTL, "run", "new", "--image=pawl.lab/web:1", "--dry-run=server"))
+    pods = (*KUBECTL, "-n", NAMESPACE, "get", "pods", "-l", "app=web", "-o", "name")
+    before = cluster.ssh("cp-1", *pods)
+    assert before
+    with without_user_impact(cluster), cluster.api_user():
+        with webhook_that_needs(cluster, minors[0]):
+            wait("the webhook", lambda: "policy.pawl.lab" in cluster.ran("cp-1", create).stderr)
+            print(pawl("rollback", "--to", minors[0], "--emulate", "--yes", "--no-probe"))
+            cluster.ssh("cp-1", create)
+            assert "newer than the emulated version" in pawl("status")
+        upgrade(pawl, resolve("kubernetes", minors[1]))
+    assert_runs(cluster, resolve("kubernetes", minors[1]))
+    assert cluster.ssh("cp-1", *pods) == before, "neither direction needs a drain"
