@@ -314,7 +314,8 @@ def _upgrade(
     if code == 1:  # A busy machine can miss a latency target, which is not a failed demo.
         report = json.loads((Path(out) / "report.json").read_text())
         has_outage = any(incident["kind"] == "outage" for incident in report["incidents"])
-        if report["outcome"] == "done" and not (has_outage or report["skipped_nodes"]):
+        lost_data = any(i["data_integrity"] and i["ok"] is False for i in report["indicators"])
+        if report["outcome"] == "done" and not (has_outage or lost_data or report["skipped_nodes"]):
             return
     if code:
         raise DemoStopped(code)
