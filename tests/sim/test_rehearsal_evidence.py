@@ -378,7 +378,8 @@ async def test_rollback_that_failed_in_the_rehearsal_is_not_offered() -> None:
     store(cluster.journal, upgrade, FAILED_ROLLBACK)
     with pytest.raises(Refused, match=r"plan's rehearsal.*\n +pawl rollback --to 1\.36\.0"):
         await planned_rollback(session)
-    await planned_rollback(session, "", kubernetes="1.36.0")
+    forced = await planned_rollback(session, "", kubernetes="1.36.0")
+    assert any("failed in the plan's rehearsal" in f.message for f in forced.findings)
     shown = {s.id: s.rollback.name for s in without_failed_rollbacks(upgrade, {"1.37.0"}).steps}
     base = "control-plane/1.37.0"
     assert [shown[f"{base}/{s}"] for s in ("upgrade/cp-1", "soak", "finalize/cp-1")] == [

@@ -87,7 +87,7 @@ async def test_every_hop_is_rolled_back_and_upgraded_again(hop: str) -> None:
     assert "does not support downgrades" in plan.findings[0].message
     await complete(cluster, plan, "back")
     assert running_components(cluster.state()) == before
-    assert cluster.world.kubeadm_config == f"{old}.0"
+    assert cluster.world.kubeadm_config == (f"{old}.0" if kubeadm else "")
     assert ("cp-1 cri-socket" in cluster.world.configured) == (kubeadm and old == Minor(1, 33))
     await upgrade(cluster, f"{old + 1}.0", "again")
 

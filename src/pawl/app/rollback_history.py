@@ -13,7 +13,9 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, RunState
 from pawl.core.model.upgrade_record import UpgradeRecord
+from pawl.core.model.version import Minor
 from pawl.core.planning.rollback.records import records_of
+from pawl.core.preflight.rollback_limits import served_minors
 
 
 class History(Struct, frozen=True, kw_only=True):
@@ -50,7 +52,9 @@ async def read_history(cluster: ClusterPorts, requested_run: str = "") -> Histor
             if record.has_changes or view is unfinished or run == requested_run:
                 upgrades.append(record)
     # The journal takes precedence, because only it shows which steps have started.
-    upgrades += (record for record in reversed(stored.upgrades) if record.run not in plans)
+    for record in reversed(stored.upgrades):
+        if record.run not in plans and not _is_unreached(record, state):
+            upgrades.append(record)
     upgrades.sort(key=lambda record: -record.at)
     return History(
         state=stored.with_floor(state),
@@ -58,6 +62,13 @@ async def read_history(cluster: ClusterPorts, requested_run: str = "") -> Histor
         stored=stored,
         unfinished=unfinished,
     )
+
+
+def _is_unreached(record: UpgradeRecord, state: ClusterState) -> bool:
+    """Return whether the upgrade before a record's minor version is incomplete. A run stores the
+    records for all of its minor versions when it starts."""
+    minor = Minor.parse(record.minor)
+    return any(served + 1 < minor for served in served_minors(state).values())
 
 
 def journal_run(cluster: ClusterPorts, run: str) -> tuple[Plan, RunState] | None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -14,22 +16,26 @@ from pawl.app.rollback_restore import Restore, prepare_restore, restorable_snaps
 from pawl.core.model.actions import PointOfNoReturn
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import finding
+from pawl.core.model.findings import Finding, finding
 from pawl.core.model.plan import Origin, Plan, Target
+from pawl.core.model.plural import abbreviate
 from pawl.core.model.run_state import ENDED, resume_command
 from pawl.core.model.upgrade_record import UpgradeRecord
-from pawl.core.model.version import Version
+from pawl.core.model.version import Minor, Version
 from pawl.core.planning import early_emulation
 from pawl.core.planning.downgrade import reverts_finalization
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.node_selection import validate_selected_nodes
+from pawl.core.planning.rollback.caveats import unknown_history
 from pawl.core.planning.rollback.paths import describe_failed_rehearsal
 from pawl.core.planning.rollback.target import RollbackRequest, choose_target, previous_etcd
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.ports.lock import check_free
 from pawl.core.preflight import canary, etcd
 from pawl.core.preflight.down_components import with_unlisted_members
-from pawl.core.preflight.rollback_limits import api_server_versions
+from pawl.core.preflight.excluded_workers import workers_of
+from pawl.core.preflight.rollback_limits import api_server_versions, downgrade_blocker
+from pawl.core.preflight.versions import version_of
 from pawl.core.release_data.rows import latest_patches_by_minor
 
 LATEST = RollbackRequest()
@@ -56,6 +62,7 @@ class RollbackSelection(Struct, frozen=True, kw_only=True):
 
     run: str
     request: RollbackRequest
+    target: Target = Target()
     state: ClusterState
     plan: Plan | None = None
     restore: Restore | None = None
@@ -93,6 +100,8 @@ async def find_rollback(
         if view.is_rollback:
             remedy = f"To complete it:\n    {resume_command(view.run)}"
         raise Refused([f"{reason} {remedy}", *map(str, selection.alternatives)])
+    elif not selection.restore:
+        _require_reached(selection)
     return selection
 
 
@@ -120,6 +129,8 @@ async def select_rollback(
             and (choose_target(by_version, history.upgrades, state, newest)[0] == target)
         )
         explicit = by_version if is_same or not run else replace(request, run=run)
+        if not (explicit.run or explicit.names_version):
+            explicit = replace(explicit, etcd=target.etcd)
         if not (is_preview or _is_unambiguous(cluster, state, target, record)):
             reason = (
                 "PAWL-P008 This journal has no unfinished upgrade that explains the cluster's "
@@ -130,7 +141,9 @@ async def select_rollback(
     if history.unfinished:
         origin = replace(origin, plan=history.unfinished.plan)
     alternatives = await _alternatives(cluster, state, explicit, target, reverted)
-    selection = RollbackSelection(run=run, request=explicit, state=state, alternatives=alternatives)
+    selection = RollbackSelection(
+        run=run, request=explicit, target=target, state=state, alternatives=alternatives
+    )
     try:
         if request.snapshot:
             found = await prepare_restore(cluster, state, origin)
@@ -144,13 +157,49 @@ async def select_rollback(
         plan = await plan_for_target(cluster, state, target, origin, report, is_preview=is_preview)
     except Refused as refused:
         raise Refused([*refused.reasons, *map(str, alternatives)], refused.blockers) from None
-    if plan and history.stored.damaged:
-        message, remedy = "is not a valid record, so pawl ignores it.", "Check the target versions."
-        ignored = (
-            finding("B009", key, message, remedy, warn=True) for key in history.stored.damaged
-        )
-        plan = replace(plan, findings=(*plan.findings, *ignored)).with_digest()
+    if plan and (warnings := [*_history_warnings(cluster, history, target, reverted)]):
+        plan = replace(plan, findings=(*plan.findings, *warnings)).with_digest()
     return replace(selection, plan=plan)
+
+
+def _history_warnings(
+    cluster: Cluster, history: History, target: Target, reverted: list[UpgradeRecord]
+) -> Iterator[Finding]:
+    """Yield the warnings that depend on the records and the journal, which the planner lacks."""
+    for key in history.stored.damaged:
+        message = "is not a valid record, so pawl ignores it."
+        yield finding("B009", key, message, "Check the target versions.", warn=True)
+    has_minor_upgrade = any(r.kubernetes and r.kubernetes.is_minor_upgrade for r in reverted)
+    if reverted and not has_minor_upgrade and reverts_finalization(history.state, target):
+        yield unknown_history(Version.parse(target.kubernetes))
+    for run in dict.fromkeys(record.run for record in reverted):
+        if failure := rehearsal_blocker(cluster, history.state, target, run):
+            remedy = "If the old version fails, upgrade again or restore an etcd snapshot."
+            yield finding("C029", "rehearsal", failure, remedy, warn=True)
+
+
+def _require_reached(selection: RollbackSelection) -> None:
+    """Raise `Refused` if there is no plan only because pawl has no target or skips a node."""
+    target, state = selection.target, selection.state
+    if not (selection.run or target.kubernetes or target.etcd):
+        reason = "PAWL-P008 pawl has no record of a previous version. Pass --to or --etcd."
+        raise Refused([reason])
+    if not (target.kubernetes and target.includes("nodes")):
+        return
+    unavailable = {worker.node for worker in workers_of(state) if worker.problem}
+    skipped = [
+        node.name
+        for node in state.nodes
+        if node.name in unavailable and target.selects_node(node, state)
+        if (version := version_of("kubelet", node, state)) and target.reverts_node(version)
+    ]
+    if skipped:
+        reason = (
+            f"PAWL-P008 Only unavailable nodes are left to roll back to {target.kubernetes}: "
+            f"{abbreviate(skipped)}. Restore them, or remove them with `kubectl delete node`. "
+            "Then repeat this command."
+        )
+        raise Refused([reason])
 
 
 def _validate(cluster: Cluster, history: History, request: RollbackRequest) -> None:
@@ -239,6 +288,13 @@ async def _alternatives(
     found = []
     is_whole = target.kubernetes and not (target.only or request.snapshot)
     kubelets = {Version.parse(node.kubelet) for node in state.nodes if node.kubelet}
+    if is_whole and downgrade_blocker(state, minor := Minor.parse(target.kubernetes)):
+        nearest = max(api_server_versions(state)).minor_line + -1
+        if not downgrade_blocker(state, nearest):
+            one_minor = RollbackRequest(kubernetes=str(nearest))
+            found.append(Alternative("To roll back by one minor version", one_minor))
+        if all(Minor.parse(v) != minor for record in reverted for v in record.kubelets):
+            kubelets = set()  # Do not suggest a version that the nodes may never have run.
     if is_whole and any(map(target.reverts_node, kubelets)):
         if early_emulation.is_available(state, target):
             purpose = early_emulation.PURPOSE

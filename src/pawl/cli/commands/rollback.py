@@ -115,7 +115,8 @@ async def rollback(
             return print_restore(restored, "json" if output == "json" else "table")
         stream = sys.stderr if output == "json" else sys.stdout
         if rollback_plan is None:
-            done = "Nothing to roll back: no selected component is newer than the target."
+            version = selection.target.kubernetes or selection.target.etcd or "its previous version"
+            done = f"Nothing to roll back: no selected component has to return to {version}."
             print(done, *selection.alternatives, sep="\n", file=stream)
             # A retried job must not hide the problems of its first attempt.
             if yes and (failure := unaccepted_failure(session)):

@@ -175,7 +175,7 @@ class Runner:
         # If the API is down now, the last step of the rollback writes this record.
         if any(a.ready for a in state.api_servers) and not initial_view.run:
             try:
-                await upgrade_records.record_rollback(self._ports, self._plan)
+                await upgrade_records.record_rollback(self._ports, self._plan, state)
             except PawlError:
                 await self._fence.release()
                 raise

@@ -23,7 +23,7 @@ from pawl.core.model.upgrade_record import UpgradeRecord
 from pawl.core.model.version import Minor
 from pawl.core.planning.rollback.records import records_of
 from pawl.core.ports.kube import Kube
-from pawl.core.preflight.rollback_limits import api_server_versions
+from pawl.core.preflight.rollback_limits import api_server_versions, serves_newer
 
 MAX_PLAN_BYTES = 64 << 20
 _ROLLED_BACK, _RUN, _TEMPLATE = "rolled-back-by", "run.", "template."
@@ -72,11 +72,17 @@ async def write(kube: Kube, plan: Plan, run: str) -> str | None:
     return None
 
 
-async def record_rollback(ports: ClusterPorts, plan: Plan) -> None:
+async def record_rollback(ports: ClusterPorts, plan: Plan, state: ClusterState) -> None:
     """Record that a plan rolls back a minor version, if it does. Raise `Unreachable` if the write
     fails, because only this record prevents a rollback by a second minor version."""
+    data, target = {_ROLLED_BACK: plan.digest}, plan.target
     if plan.origin and plan.origin.from_minor:
-        await write_to_api(ports, _name(plan.origin.from_minor), {_ROLLED_BACK: plan.digest})
+        await write_to_api(ports, _name(plan.origin.from_minor), data)
+    elif plan.origin and target.kubernetes and target.includes("control-plane"):
+        minor = Minor.parse(target.kubernetes)
+        # A canary has also stored new data. It may be what fails this write, so continue anyway.
+        if serves_newer(state, minor):
+            await write_to_api(ports, _name(minor + 1), data, required=False)
 
 
 async def record_restored_templates(ports: ClusterPorts, plan: Plan, state: ClusterState) -> None:
@@ -125,4 +131,9 @@ def _decode(key: str, data: dict[str, str], minor: Minor) -> UpgradeRecord:
     record = decode_json(text, UpgradeRecord)
     if record.minor != str(minor):
         raise ValueError(f"the record belongs to {record.minor}")
+    change = record.kubernetes
+    if change and Minor.parse(change.previous).major != minor.major:
+        raise ValueError(f"{change.previous} is not a Kubernetes release")
+    if any(Minor.parse(release).major != 3 for release in record.etcd):
+        raise ValueError(f"{record.etcd} are not etcd releases")
     return record

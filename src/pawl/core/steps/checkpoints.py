@@ -411,7 +411,7 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
     """
     if ctx.plan.is_rollback:
         await temporary_changes.revert_changes(ctx, include_in_use=True)
-        await record_rollback(ctx.ports, ctx.plan)
+        await record_rollback(ctx.ports, ctx.plan, ctx.state)
         await record_restored_templates(ctx.ports, ctx.plan, ctx.state)
     await cordons.restore_scale_down(ctx)
 

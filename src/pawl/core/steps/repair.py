@@ -53,7 +53,7 @@ async def repair_component(action: RepairComponent, ctx: Context) -> str:
         except (StepFailed, Unreachable) as error:  # The other repairs do not depend on it.
             ctx.waiting(f"API server {host} is ready, but may receive no traffic: {error}")
     if ctx.step.id == ctx.plan.steps[-1].id:  # The API may have been down when the run began.
-        await record_rollback(ctx.ports, ctx.plan)
+        await record_rollback(ctx.ports, ctx.plan, ctx.state)
     return f"{name} on {host} runs {version}."
 
 

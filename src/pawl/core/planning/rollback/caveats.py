@@ -52,14 +52,20 @@ def _downgrade_warnings(release: Version, state: ClusterState, origin: Origin) -
             warn=True,
         )
     if not origin.run:
-        yield finding(
-            "B009",
-            "cluster history",
-            f"pawl has no record of the upgrade to {minor + 1}. It cannot confirm that the cluster "
-            f"ran {release} before, or that it never ran {minor + 2}.",
-            "Check both in your own records, and roll back your other add-ons yourself.",
-            warn=True,
-        )
+        yield unknown_history(release)
+
+
+def unknown_history(release: Version) -> Finding:
+    """Return the warning that pawl has no record of the minor upgrade from `release`."""
+    minor = release.minor_line
+    return finding(
+        "B009",
+        "cluster history",
+        f"pawl has no record of the upgrade to {minor + 1}. It cannot confirm that the cluster "
+        f"ran {release} before, or that it never ran {minor + 2}.",
+        "Check both in your own records, and roll back your other add-ons yourself.",
+        warn=True,
+    )
 
 
 def _kept_versions(draft: Draft) -> Iterator[Finding]:

@@ -14,7 +14,7 @@ from msgspec import UNSET, Struct
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import KEEP, Target
-from pawl.core.model.upgrade_record import Part, PreviousVersions, UpgradeRecord
+from pawl.core.model.upgrade_record import Part, PreviousVersions, UpgradeRecord, VersionChange
 from pawl.core.model.version import Minor, Version, release_prefix
 from pawl.core.planning.etcd import needs_downgrade
 from pawl.core.preflight import etcd
@@ -90,21 +90,26 @@ def choose_target(
         newest: The newest known release of each minor version.
 
     Raises:
-        Refused: A requested version is unknown, or would upgrade etcd.
+        Refused: A requested version is unknown or ambiguous, or would upgrade etcd.
     """
     record, state = None, with_unlisted_members(state)
     if request.run or not request.names_version:
         record = next((r for r in history if request.run in ("", r.run)), None)
     release = request.kubernetes
+    if not (request.run or request.names_version):
+        release = _before_unrecorded_upgrade(history, state)
+        record = None if release else record
     if not release and record and record.kubernetes:
         release = record.kubernetes.previous
-    elif not (record or request.names_version) and (servers := api_server_versions(state)):
-        release = str(min(servers) if len(set(servers)) > 1 else servers[0].minor_line + -1)
     release = _resolve(release, "kube-apiserver", history, state, newest)
 
     only, pool, nodes = request.only, request.pool, request.nodes
-    if record and not (only or request.names_version):
-        only, pool, nodes = record.only, record.pool, record.nodes
+    if record and not request.kubernetes:  # Other options must not widen the run's selection.
+        if not only and record.only:
+            adds_etcd = request.names_version and "etcd" not in record.only
+            only = (*record.only, "etcd") if adds_etcd else record.only
+        if "nodes" in only and not (pool or nodes):
+            pool, nodes = record.pool, record.nodes
     reverted = [record] if record else []
     if release and not (record and record.only):
         since = _since(Version.parse(release), history)
@@ -134,6 +139,45 @@ def choose_target(
     return target, reverted
 
 
+def _control_plane_changes(history: Sequence[UpgradeRecord]) -> list[VersionChange]:
+    whole = (r for r in history if not r.only or "control-plane" in r.only)
+    return [record.kubernetes for record in whole if record.kubernetes]
+
+
+def _before_unrecorded_upgrade(history: Sequence[UpgradeRecord], state: ClusterState) -> str:
+    """Return the likely previous version if another tool made the latest upgrade, or else ""."""
+    if not (servers := api_server_versions(state)):
+        return ""
+    newest = max(servers)
+    latest = [record for record in history if record.run == history[0].run]
+    if any(not r.minor or Minor.parse(r.minor) >= newest.minor_line for r in latest):
+        changes = _control_plane_changes(latest)
+        known = [Version.parse(v) for c in changes for v in (c.previous, c.installed)]
+        return changes[0].installed if known and min(servers) > max(known) else ""
+    return str(min(servers) if min(servers) < newest else newest.minor_line + -1)
+
+
+def _require_one_release(
+    minor: Minor, component: str, history: Sequence[UpgradeRecord], state: ClusterState
+) -> None:
+    """Refuse a minor version as the target during a patch upgrade, because it could select the new
+    release and complete that upgrade."""
+    is_etcd = component == "etcd"
+    releases = set(_etcd_versions(state) if is_etcd else api_server_versions(state))
+    change = next((r.kubernetes for r in history if r.kubernetes), None)
+    if change and not (is_etcd or change.is_minor_upgrade):
+        kubelets = {version_of("kubelet", node, state) for node in state.nodes}
+        if (previous := Version.parse(change.previous)) in kubelets:
+            releases.add(previous)
+    if len(releases) > 1 and {v.minor_line for v in releases} == {minor}:
+        reason = (
+            f"PAWL-P008 The cluster runs both {min(releases)} and {max(releases)}, so the target "
+            f"{minor} is ambiguous. To preview the return to the older release:\n"
+            f"    pawl rollback {'--etcd' if is_etcd else '--to'} {min(releases)}"
+        )
+        raise Refused([reason])
+
+
 def _resolve(
     text: str,
     component: str,
@@ -146,7 +190,12 @@ def _resolve(
     if text.count(".") != 1:
         return text and str(Version.parse(text))
     minor, versions = Minor.parse(text), running(state)
+    _require_one_release(minor, component, history, state)
     candidates = [*reversed(versions.get(component, ()))]
+    for change in _control_plane_changes(history):
+        if Version.parse(change.installed) not in api_server_versions(state):
+            candidates.append(change.installed)  # Another tool may have replaced it since.
+        candidates.append(change.previous)
     for record in history:
         candidates += [record.kubernetes.previous] if record.kubernetes else []
         candidates += record.etcd
