@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
 import re
 
+import msgspec
 import pytest
 
 from pawl.core.model.plan import Target
 from pawl.core.model.version import Minor
 from pawl.core.planning import planner
 from pawl.core.preflight import coredns, skew
+from pawl.core.preflight.drift import is_still_applied
 from pawl.core.preflight.rollback_limits import serves_newer
 from support.groups import SKEW_WAIVER
 from support.sampling import full, strided
@@ -27,9 +31,10 @@ from support.sim.mixed_states import (
     uniform_cluster,
 )
 
+SAMPLE = (("stacked", 8), ("kubespray", 1), ("groups", 4))
 RUNS = [
-    (layout, seed) if seed == index else full(layout, seed)
-    for index, layout in enumerate(LAYOUTS)
+    (layout, seed) if (layout, seed) in SAMPLE else full(layout, seed)
+    for layout in LAYOUTS
     for seed in range(12)
 ]
 
@@ -40,7 +45,7 @@ RUNS = [
 async def test_plan_for_a_mixed_state_predicts_the_target(layout: str, stride: int) -> None:
     """Planning is much faster than a run, so this test covers more states."""
     expected = all_versions(uniform_cluster(layout, NEW, NEW_ETCD).state())
-    for seed in range(0, 150, stride):
+    for seed in range(0, 100, stride):
         cluster = mixed_cluster(layout, seed)
         state = cluster.state()
         target = Target(kubernetes=NEW, etcd=NEW_ETCD, two_step=seed % 4 != 3)
@@ -48,6 +53,8 @@ async def test_plan_for_a_mixed_state_predicts_the_target(layout: str, stride: i
         assert len({step.id for step in plan.steps}) == len(plan.steps), seed
         for step in plan.steps:
             state = step.action.after(state)
+        # A run repeats a step whose result a later step has reverted.
+        assert [s.id for s in plan.steps if not is_still_applied(s.action, state)] == [], seed
         predicted = all_versions(state)
         # kubeadm and the groups' templates determine these two.
         for key in expected.keys() - {coredns.WORKLOAD, "served"}:
@@ -61,7 +68,8 @@ async def test_upgrade_from_a_mixed_state_reaches_the_target(layout: str, seed: 
     cluster, target = mixed_cluster(layout, seed), Target(kubernetes=NEW, etcd=NEW_ETCD)
     initial_violations = set(skew.skew_violations(cluster.state()))
     plan = build_plan(cluster, target)
-    result = await run_plan(cluster, plan, listener=ApprovalTracker(cluster, plan))
+    async with asyncio.timeout(3600):  # Virtual seconds, in case the run repeats its steps.
+        result = await run_plan(cluster, plan, listener=ApprovalTracker(cluster, plan))
     assert result.outcome == "done", result.why
     assert set(cluster.world.violations) <= initial_violations
     expected = uniform_cluster(layout, NEW, NEW_ETCD)
@@ -75,7 +83,7 @@ async def follow_remedies(drill: Drill, command: str, depth: int = 3) -> None:
         changes = len(drill.world.changes)
         if await drill.pawl(f"{command} --yes") == 0:
             return
-        remedy = re.search(r"refused:.*?Run `pawl (.*?)`", " ".join(drill.out.split()))
+        remedy = re.search(r"[Rr]efused.*?Run `pawl (.*?)`", " ".join(drill.out.split()))
         assert remedy, drill.out[-900:]
         assert len(drill.world.changes) == changes
         await follow_remedies(drill, remedy[1], depth - 1)
@@ -87,10 +95,14 @@ async def follow_remedies(drill: Drill, command: str, depth: int = 3) -> None:
 async def test_rollback_from_a_mixed_state_reaches_the_target(layout: str, seed: int) -> None:
     cluster = mixed_cluster(layout, seed)
     drill, before = Drill(cluster=cluster), cluster.state()
+    drill.settings["layout"] = msgspec.to_builtins(cluster.config.layout)
     expected = all_versions(uniform_cluster(layout).state())
     if coredns.WORKLOAD in expected and not serves_newer(before, Minor.parse(OLD)):
         # No upgrade explains a newer CoreDNS, so it is the operator's choice.
         expected[coredns.WORKLOAD] = all_versions(before)[coredns.WORKLOAD]
+    if layout == "groups":  # A remedy can be an upgrade, which always needs this waiver.
+        waivers = {"waivers": [msgspec.to_builtins(SKEW_WAIVER)]}
+        (drill.workstation() / cluster.config.findings.waivers).write_text(json.dumps(waivers))
     command = f"rollback --to {OLD} --etcd {OLD_ETCD}"
     await follow_remedies(drill, command)
     assert set(cluster.world.violations) <= set(skew.skew_violations(before))

@@ -198,3 +198,12 @@ async def test_verification_names_what_the_selection_excluded() -> None:
     assert verification_note(cluster).startswith(
         f"excluded or skipped: kubelet {OLD} on worker-2; kube-proxy {OLD}. Every other component"
     )
+
+
+@virtual
+async def test_intermediate_hop_does_not_lower_an_api_server() -> None:
+    cluster = uniform_cluster("stacked", etcd=NEW_ETCD)
+    install(cluster, "kube-apiserver", "1.36.3", "cp-1")
+    upgrade = build_plan(cluster, Target(kubernetes="1.37.0"), releases={"1.36": NEW})
+    hops = {s.action.target for s in upgrade.steps if s.action.kind == "upgrade-api-server"}
+    assert hops == {"1.36.3", "1.37.0"}

@@ -510,9 +510,12 @@ def _upgrade_path(draft: Draft, target: Version) -> list[Version]:
         oldest = min(known).minor_line
     else:
         return [target]
+    # An earlier hop must not lower an API server. Its step would become incomplete again as soon as
+    # a later hop raises that server, and the run would repeat both forever.
+    newest = {version.minor_line: version for version in sorted(known)}
     path: list[Version] = []
-    if known and _controllers_behind(draft.state, oldest):
-        path.append(min(known))  # Complete an unfinished earlier hop first.
+    if known and min(newest) < target.minor_line and _controllers_behind(draft.state, oldest):
+        path.append(newest[min(newest)])  # Complete an unfinished earlier hop first.
     minor = oldest + 1
     while minor < target.minor_line:
         between = draft.releases.get(minor)
@@ -522,9 +525,9 @@ def _upgrade_path(draft: Draft, target: Version) -> list[Version]:
                 f"release of {minor} is known. Choose one with --release {minor}=X.Y.Z."
             )
             return []
-        path.append(between)
+        path.append(max(between, newest.get(minor, between)))
         minor = minor + 1
-    return path if path and path[-1] == target else [*path, target]
+    return [*path, target]
 
 
 def _controllers_behind(state: ClusterState, minor: Minor) -> bool:

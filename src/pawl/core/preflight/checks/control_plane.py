@@ -11,10 +11,12 @@ from pawl.core.model.facts import flags, stacked
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.flags import parse_bool
 from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.model.version import Version, minor_of
 from pawl.core.model.version_table import EMULATION_FLOOR
 from pawl.core.preflight import interrupted, skew
 from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.versions import running
 
 
 def _etcd_goes_first(facts: Facts) -> bool:
@@ -141,9 +143,25 @@ def skew_now(facts: Facts) -> Iterator[Finding]:
             violation,
             "No action is required: this plan resolves the violation."
             if resolved
-            else "Resolve it first. See https://kubernetes.io/releases/version-skew-policy/.",
+            else _skew_remedy(facts.state),
             warn=resolved,
         )
+
+
+def _skew_remedy(state: ClusterState) -> str:
+    """Return the commands that bring all Kubernetes components to the same release."""
+    versions = running(state)
+    releases = [Version.parse(v) for c in (*CONTROL_PLANE, *WORKER) for v in versions.get(c, ())]
+    server = max(map(Version.parse, versions.get("kube-apiserver", ())), default=None)
+    policy = "See https://kubernetes.io/releases/version-skew-policy/."
+    if server is None:
+        return f"Resolve it first. {policy}"
+    if (newest := max(releases).minor_line) > server.minor_line:
+        return (
+            f"Run `pawl rollback --to {server}` to revert the newer components, or finish their "
+            f"upgrade with `pawl upgrade --to {newest}`. {policy}"
+        )
+    return f"Run `pawl upgrade --to {server}` first. {policy}"
 
 
 def _upgraded(facts: Facts) -> ClusterState:
