@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 
 import pytest
 from msgspec.structs import replace
 
 from pawl.app.plan import Goal, plan
+from pawl.core.decision.completion import SNAPSHOT_MAX_AGE_SECONDS
 from pawl.core.model.actions import PointOfNoReturn
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.events import StepDone
@@ -22,7 +24,7 @@ from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
 from support.sampling import sampled
 from support.sim.drill import Drill
-from support.sim.harness import build_plan, resume, run_plan, virtual
+from support.sim.harness import build_plan, pause, resume, run_plan, virtual
 from support.sim.mixed_states import (
     NEW,
     NEW_ETCD,
@@ -207,3 +209,16 @@ async def test_intermediate_hop_does_not_lower_an_api_server() -> None:
     upgrade = build_plan(cluster, Target(kubernetes="1.37.0"), releases={"1.36": NEW})
     hops = {s.action.target for s in upgrade.steps if s.action.kind == "upgrade-api-server"}
     assert hops == {"1.36.3", "1.37.0"}
+
+
+@virtual
+async def test_snapshot_is_renewed_after_a_pause_between_kubeadm_and_the_finalization() -> None:
+    cluster = uniform_cluster("stacked", etcd=NEW_ETCD)
+    upgrade = build_plan(cluster, TARGET)
+    cluster.world.on("before", "kubeadm-upgrade", f"cp-3 apply {NEW}", lambda _: pause(cluster))
+    assert (await run_plan(cluster, upgrade)).outcome == "paused"
+    snapshots = len(cluster.world.etcd.snapshots)
+    await asyncio.sleep(2 * SNAPSHOT_MAX_AGE_SECONDS)
+    resume(cluster)
+    assert (await run_plan(cluster, upgrade)).outcome == "done"
+    assert len(cluster.world.etcd.snapshots) == snapshots + 1

@@ -81,10 +81,10 @@ async def test_one_soak_and_approval_precede_the_last_member(
     policy = PolicyConfig(soak=SoakConfig(etcd=etcd_soak, control_plane=600.0))
     plan = build_plan(kubeadm(policy=policy), FULL_UPGRADE)
     ids = [s.id.removeprefix(f"{BASE}/") for s in plan.steps if s.id.startswith(BASE)]
-    assert [i for i in ids if not i.startswith("stage/")][:9] == [
+    assert [i for i in ids if not i.startswith("stage/")][:10] == [
         *("upgrade/cp-2", "upgrade/cp-3", "upgrade/cp-1", "move-leader/cp-1", "soak"),
         *("backup-before-control-plane-finalize", "point-of-no-return"),
-        *("finalize/cp-1", "converge-etcd"),
+        *("kubeadm-config", "finalize/cp-1", "converge-etcd"),
     ]
     assert shared_hosts(plan) == ["cp-2", "cp-3"]
     assert [s.approval for s in plan.steps if s.approval] == ["control-plane-finalize"]

@@ -12,7 +12,12 @@ from collections.abc import Iterable
 from heapq import heappop, heappush
 
 from pawl.core.decision import gate_condition
-from pawl.core.model.actions import ConvergeEtcd, PointOfNoReturn
+from pawl.core.model.actions import (
+    ConvergeEtcd,
+    MigrateKubeletConfig,
+    PointOfNoReturn,
+    SyncKubeadmConfig,
+)
 from pawl.core.model.actions.action import is_unread
 from pawl.core.model.actions.checkpoints import Gate
 from pawl.core.model.facts import machines
@@ -131,10 +136,22 @@ class Completion:
     def _holds(self, step_id: str, view: RunState, state: ClusterState) -> bool:
         step = self._plan.steps[self._positions[step_id]]
         if isinstance(step.action, PointOfNoReturn) and _has_stale_snapshot(step, view, state):
-            later = map(view.step, self._dependents[step_id])
+            later = map(view.step, self._guarded_steps(step_id))
             if not any(history.attempts or history.done for history in later):
                 return False
         return _is_satisfied(step, view, state, self._last_change.get(step_id, 0))
+
+    def _guarded_steps(self, step_id: str) -> list[str]:
+        """Return the IDs of the first steps after a point of no return, not counting the updates of
+        kubeadm's configuration, which are reversible."""
+        guarded, queue = [], list(self._dependents[step_id])
+        while queue:
+            step = self._plan.steps[self._positions[queue.pop()]]
+            if isinstance(step.action, SyncKubeadmConfig | MigrateKubeletConfig):
+                queue += self._dependents[step.id]
+            else:
+                guarded.append(step.id)
+        return guarded
 
     def _complete(self, step: Step, view: RunState) -> list[str]:
         """Mark a step as complete, and return the IDs of the steps that become ready."""

@@ -124,8 +124,10 @@ class Draft:
         return self.target.previous or PreviousVersions()
 
     def is_last_hop(self, release: Version) -> bool:
-        """Return whether a Kubernetes release is the target. Earlier hops keep newer components."""
-        return release == Version.parse(self.target.kubernetes)
+        """Return whether a release is the target of Kubernetes or etcd. Earlier hops keep newer
+        components."""
+        targets = filter(None, (self.target.kubernetes, self.target.etcd))
+        return release in map(Version.parse, targets)
 
     def drains(self, node: str) -> bool:
         """Return whether an in-place step drains this node, as opposed to only cordoning it."""
