@@ -7,7 +7,9 @@ from functools import partial
 
 import pytest
 
+from pawl.core.model.facts import edits
 from pawl.core.model.facts.add_ons import KUBE_PROXY
+from pawl.core.preflight.down_components import is_down
 from pawl.simulator.world import World
 from support.sampling import full
 from support.sim.drill import API, CONTROL_PLANE, NEW, OLD, Drill
@@ -175,3 +177,33 @@ async def test_rollback_that_fails_briefly_is_resumed_without_a_restore() -> Non
     await drill.wait(60)
     await drill.pawl("run")
     assert runs_everywhere(drill)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("hosts", [1, 3])
+@virtual
+async def test_completed_upgrade_is_repaired_from_another_workstation(hosts: int) -> None:
+    drill = await small_drill(OLD, etcd=hosts, control_planes=hosts)
+    await drill.upgrade()
+    drill.crash(API, *CONTROL_PLANE[:hosts])
+    await drill.wait(120)
+    assert await drill.pawl("rollback --to 1.33 --yes", at="second") != 0
+    assert await drill.pawl(first_advice(drill.out), at="second") == 0
+    assert await drill.pawl("rollback --to 1.33 --yes", at="second") == 0
+    assert runs_everywhere(drill)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("hosts", [1, 3])
+@virtual
+async def test_crashing_control_plane_kubelets_are_rolled_back(hosts: int) -> None:
+    drill = await crashed("kubelet", *CONTROL_PLANE[:hosts])
+    await follow_advice(drill, ROLL_BACK, lambda: runs_everywhere(drill))
+
+
+@virtual
+async def test_api_server_that_only_pawl_cannot_reach_is_not_down() -> None:
+    state = (await small_drill()).cluster.state()
+    state = edits.api_server(state, "cp-2", version=None, ready=False)
+    assert not is_down(state, "cp-2", API)
+    assert is_down(edits.balancer(state, "cp-2", check="down"), "cp-2", API)

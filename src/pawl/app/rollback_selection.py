@@ -14,6 +14,7 @@ from pawl.app.rollback_history import History, journal_run, read_history
 from pawl.app.rollback_planning import plan_for_target
 from pawl.app.rollback_restore import Restore, prepare_restore, restorable_snapshots
 from pawl.core.model.actions import PointOfNoReturn
+from pawl.core.model.actions.action import is_unread
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding, finding
@@ -209,6 +210,8 @@ def _validate(cluster: Cluster, history: History, request: RollbackRequest) -> N
         if journal_run(cluster, run):
             raise Refused([f"PAWL-P008 Run {run} is a rollback. To undo it, run `pawl upgrade`."])
         raise PawlError(f"no run {run!r}; `pawl runs` lists them")
+    if is_unread(state, "nodes"):
+        return  # Only a repair can be planned, and it changes no node.
     selected = Target(pool=request.pool, nodes=request.nodes)
     draft = Draft(state=state, target=selected, config=cluster.config, releases={})
     validate_selected_nodes(draft)

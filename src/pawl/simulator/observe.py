@@ -102,6 +102,11 @@ def _host(world: World, name: str, clock_offset: float) -> Host:
     if host.group:
         version = host.current.get("kube-apiserver", "")
         pod = Installed(component="kube-apiserver", running_version=version, image_id=host.image_id)
+        crashing = tuple(  # The mirror pods of healthy controllers are not simulated.
+            Installed(component=c, state="starting", restarts=unit.restarts)
+            for c, unit in host.units.items()
+            if c in CONTROL_PLANE[1:] and unit.restarts and not unit.up
+        )
         return Host(
             name=name,
             address=host.address,
@@ -109,7 +114,7 @@ def _host(world: World, name: str, clock_offset: float) -> Host:
             pool=host.pool,
             group=host.group,
             ssh=False,
-            installed=(pod,) if host.image_id else (),
+            installed=(pod, *crashing) if host.image_id else crashing,
         )
     if not host.up:
         return Host(name=name, address=host.address, roles=host.roles, pool=host.pool)

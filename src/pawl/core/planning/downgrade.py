@@ -27,6 +27,7 @@ from pawl.core.planning.early_emulation import plan_early_emulation
 from pawl.core.planning.kubeadm import plan_kubeadm_config
 from pawl.core.planning.maintenance_steps import roll_back_containerd
 from pawl.core.preflight import interrupted, rollback_limits
+from pawl.core.preflight.down_components import has_crashed_kubelet
 from pawl.core.preflight.excluded_workers import workers_of
 from pawl.core.preflight.versions import version_of
 
@@ -66,6 +67,11 @@ def _kubernetes(draft: Draft, release: Version) -> None:
         _stage_first(draft, release)
         why = "Takes a snapshot before the old version changes any object."
         back_up(draft, f"{base}/backup", why)
+    # No static pod can be stopped until its kubelet runs again.
+    servers = [n for n in _differing(draft, "kubelet", release) if state.api_server(n.host)]
+    nodes.roll_back_nodes(
+        draft, [n for n in servers if has_crashed_kubelet(state, n.host)], release
+    )
     if is_serving and (draft.includes("control-plane") or draft.includes("controllers")):
         control_plane_rollback.roll_back_controllers(draft, release)
     if draft.includes("control-plane") and state.groups:  # New workers join with the old kubeadm.

@@ -208,6 +208,20 @@ def warnings(state: ClusterState, actions: Sequence[Action]) -> list[Finding]:
     return found
 
 
+def can_repair(state: ClusterState, target: Target) -> bool:
+    """Return whether a complete rollback to the target's versions would begin with a repair."""
+    if find_repairs(state, replace(target, only=(), emulate=UNSET)):
+        return True
+    if not (target.kubernetes and any(server.ready for server in state.api_servers)):
+        return False
+    release = Version.parse(target.kubernetes)
+    is_newer = any(version > release for version in rollback_limits.api_server_versions(state))
+    if not is_newer or rollback_limits.downgrade_blocker(state, release.minor_line):
+        return False
+    control_plane = (group for group in state.groups if group.role == "control-plane")
+    return any(_broken_machines(state, group, target.kubernetes) for group in control_plane)
+
+
 def repair_advice(plan: Plan, run: str, state: ClusterState) -> str | None:
     """Name a crash loop that a rollback of this run would end, and the command for it."""
     if not (cause := down.describe_crash_loop(state)):
@@ -221,6 +235,6 @@ def repair_advice(plan: Plan, run: str, state: ClusterState) -> str | None:
         old = plan.source.releases
         kubernetes, etcd = old.get("kubernetes", ""), old.get("etcd", "")
         target = Target(kubernetes=kubernetes, etcd=etcd, previous=PreviousVersions())
-    if not find_repairs(state, replace(target, only=(), emulate=UNSET)):
+    if not can_repair(state, target):
         return None
     return f"{cause} To repair it with the previous version:\n    {command} --yes"

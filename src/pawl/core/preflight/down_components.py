@@ -48,8 +48,11 @@ def is_down(state: ClusterState, host: str, component: str) -> bool:
         return False
     if it.state in ("down", "failed"):
         return True
-    if it.restarts < CRASHES and state.taken_at - it.since < STARTUP_SECONDS:
-        return False
+    if state.taken_at - it.since < STARTUP_SECONDS:
+        if it.restarts < CRASHES:
+            return False
+        if component == API_SERVER:
+            return True  # It is between two crashes.
     if it.state != "up":
         return True
     if component in CORE_CONTROLLERS:
@@ -59,6 +62,13 @@ def is_down(state: ClusterState, host: str, component: str) -> bool:
     server, entry = state.api_server(host), state.balancer_member(host)
     fails_check = server is not None and any(not check.ok for check in server.checks)
     return fails_check or (entry is not None and entry.check == "down")
+
+
+def has_crashed_kubelet(state: ClusterState, host: str) -> bool:
+    """Return whether a node is NotReady, and its kubelet keeps exiting. It then stops no pod."""
+    it, node = state.installed(host, "kubelet"), state.node_on(host)
+    is_stable = it.state == "up" and state.taken_at - it.since >= STARTUP_SECONDS
+    return node is not None and not node.ready and it.restarts >= CRASHES and not is_stable
 
 
 def is_machine_down(state: ClusterState, host: str) -> bool:

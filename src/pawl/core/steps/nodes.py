@@ -34,6 +34,7 @@ from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.plural import counted
 from pawl.core.model.version import Minor, Version
 from pawl.core.model.version_table import KUBEADM_INSTANCE_CONFIG_SINCE
+from pawl.core.preflight.down_components import has_crashed_kubelet
 from pawl.core.steps import component, hooks, host_restart, startup, static_pods
 from pawl.core.steps.applications import wait_for_applications
 from pawl.core.steps.cordons import (
@@ -77,7 +78,13 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
     kubelet = component.Upgrade(ctx, action, parts=parts, timeout=ctx.timeouts.node_ready)
 
     is_untouched = before.up and before.selected_version != action.target
-    if is_untouched or is_in_maintenance(ctx):
+    if before.selected_version != action.target and has_crashed_kubelet(ctx.state, host):
+        # No pod can terminate, so there is no drain. The next kubelet restarts the static pods.
+        await kubelet.prepare()
+        await run_kubeadm(ctx, host, action)
+        await static_pods.leave_service(ctx, host, action.restarts, action.target)
+        await kubelet.stop(action.restarts)
+    elif is_untouched or is_in_maintenance(ctx):
         try:
             await drain_and_maintain(ctx, action)
         except NodeQuarantined as quarantine:

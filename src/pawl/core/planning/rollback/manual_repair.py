@@ -5,15 +5,12 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
-from msgspec import UNSET
-from msgspec.structs import replace
-
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plan import Target
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Version
-from pawl.core.planning.repair import find_repairs
+from pawl.core.planning.repair import can_repair
 from pawl.core.preflight import down_components as down
 from pawl.core.preflight import quorum
 from pawl.core.preflight.excluded_workers import Exclusion
@@ -21,7 +18,7 @@ from pawl.core.preflight.excluded_workers import Exclusion
 
 def instructions(state: ClusterState, target: Target) -> Iterator[str]:
     """Yield the remedy for each lost host, and for each component that the target cannot repair."""
-    if find_repairs(state, replace(target, only=(), emulate=UNSET)):
+    if can_repair(state, target):
         options = Target(kubernetes=target.kubernetes, etcd=target.etcd).options
         yield f"The control plane is broken. To roll it back too:\n    pawl rollback {options}"
         return
