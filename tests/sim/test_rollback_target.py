@@ -13,10 +13,10 @@ from pawl.core.model.facts.add_ons import KUBE_PROXY, at_release, release_of
 from pawl.core.model.plan import Target
 from pawl.core.preflight.coredns import WORKLOAD as DNS
 from pawl.simulator.cluster import SimCluster
-from support.sim.add_ons import INGRESS, with_add_ons
+from support.sim.add_ons import CILIUM, INGRESS, with_add_ons
 from support.sim.drill import API, NEW, OLD, Drill
 from support.sim.group_runs import complete
-from support.sim.harness import build_plan, virtual
+from support.sim.harness import build_plan, run_plan, virtual
 from support.sim.rollback import FAST_POLICY, roll_back, running_components
 
 SMALL: dict[str, Any] = {"etcd": 1, "control_planes": 1, "workers": 2, "workloads": False}
@@ -130,6 +130,7 @@ async def test_forged_record_selects_no_image_command_or_upgrade() -> None:
     [
         ("--to 1.35.0", "pawl upgrade --to 1.35.0"),
         ("--etcd 3.6.14", "pawl upgrade --etcd 3.6.14"),
+        ("--to 1.32.0 --only nodes", "only one minor version"),
         ("--to 1.32.0", "only one minor version"),
         (f"--to {OLD} --only control-plane", "would be newer than the API servers"),
         (f"--to {OLD} --pool gpu", "Pool gpu does not exist"),
@@ -155,3 +156,14 @@ async def test_add_on_that_was_changed_after_the_upgrade_is_kept_and_named() -> 
     (kept,) = (f for f in (await roll_back(cluster)).findings if f.code == "PAWL-B010")
     assert "changed after the upgrade" in kept.message
     assert ingress.images == patched
+
+
+@virtual
+async def test_version_also_selects_a_run_that_stopped_at_its_first_add_on() -> None:
+    cluster = with_add_ons(SimCluster(policy=FAST_POLICY, kubeadm=True, **SMALL), CILIUM)
+    before = running_components(cluster.state())
+    cluster.world.add_ons[CILIUM.workload].broken.add(CILIUM.version)
+    upgrade = build_plan(cluster, Target(kubernetes="1.37.0"))
+    assert (await run_plan(cluster, upgrade)).outcome == "failed"
+    await roll_back(cluster, run="", kubernetes="1.36", only=("add-ons",))
+    assert running_components(cluster.state()) == before

@@ -54,6 +54,7 @@ class UpgradeRecord(Struct, frozen=True, kw_only=True):
         plan: The digest of the run's plan.
         at: The Unix time at which that plan was made.
         minor: The Kubernetes minor version that the API servers run after these changes.
+        goal: The Kubernetes release that the run was meant to reach.
         only: With `pool` and `nodes`, the part of the cluster in which `kubernetes` changed.
         kubelets: The kubelet versions before the run.
         is_continuation: Whether an API server already ran the new release before the run.
@@ -69,6 +70,7 @@ class UpgradeRecord(Struct, frozen=True, kw_only=True):
     pawl_version: str = ""
     at: float = 0.0
     minor: OptionalVersion = ""
+    goal: Release | None = None
     kubernetes: VersionChange | None = None
     two_step: bool = True
     only: tuple[Part, ...] = ()

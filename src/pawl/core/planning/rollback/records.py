@@ -143,6 +143,7 @@ def _record(
         pawl_version=__version__,
         at=plan.source.taken_at,
         minor=str(minor_of(control_plane.installed if control_plane else servers[-1]) or ""),
+        goal=target.kubernetes or None,
         kubernetes=kubernetes,
         two_step=target.two_step,
         only=() if is_whole else tuple(only),

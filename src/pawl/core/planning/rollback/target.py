@@ -114,6 +114,8 @@ def choose_target(
     if release and not (record and record.only):
         since = _since(Version.parse(release), history)
         reverted = [r for r in history if r in since or r is record]
+    if release and only and "control-plane" not in only:  # Otherwise, the planner has the limit.
+        _require_one_minor(Version.parse(release), history, state)
     if request.emulate:
         unchanged = PreviousVersions()
         return Target(
@@ -137,6 +139,22 @@ def choose_target(
         previous=previous_versions(reverted, release),
     )
     return target, reverted
+
+
+def _require_one_minor(
+    release: Version, history: Sequence[UpgradeRecord], state: ClusterState
+) -> None:
+    """Refuse to return nodes by several minor versions, unless an upgrade skipped those."""
+    newest = max(api_server_versions(state), default=release).minor_line
+    has_run = any(
+        str(release) in record.kubelets for record in history if record.minor == str(newest)
+    )
+    if newest > release.minor_line + 1 and not has_run:
+        reason = (
+            f"PAWL-P008 The API servers run {newest}, and pawl rolls back only one minor version. "
+            f"Pass --to {newest + -1}."
+        )
+        raise Refused([reason])
 
 
 def _control_plane_changes(history: Sequence[UpgradeRecord]) -> list[VersionChange]:
@@ -214,6 +232,10 @@ def _since(release: Version, history: Sequence[UpgradeRecord]) -> list[UpgradeRe
     found = []
     for record in history:
         if record.kubernetes is None:
+            # The latest upgrade may have stopped after only etcd or an add-on had changed.
+            is_newer = record.goal and Minor.parse(record.goal) > release.minor_line
+            if record is history[0] and is_newer and record.minor == str(release.minor_line):
+                return [record]
             continue
         if Version.parse(record.kubernetes.installed) <= release:
             break
