@@ -16,19 +16,23 @@ COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 CONTROLLER_URLS = ("https://127.0.0.1:10257/healthz", "https://127.0.0.1:10259/healthz")
 
 
-def wait_until_healthy(lab: Lab) -> None:
-    """Wait for etcd, the control plane, the load balancer, the nodes and the workloads."""
+def wait_until_healthy(lab: Lab, *, all_mirror_pods: bool = False) -> None:
+    """Wait for etcd, the control plane, the load balancer, the nodes and the workloads.
+
+    With `all_mirror_pods`, also wait for the control plane's missing mirror pods. After its API
+    server has restarted, a kubelet can take two minutes to create them.
+    """
     with closing(Prober(lab.spec, lab.pki)) as client:
 
         def is_healthy() -> bool:
-            if name := next(_unhealthy(lab, client), None):
+            if name := next(_unhealthy(lab, client, all_mirror_pods), None):
                 raise NotReady(f"{name} is not healthy")
             return True
 
         wait("a healthy cluster", is_healthy, interval=1)
 
 
-def _unhealthy(lab: Lab, client: Prober) -> Iterator[str]:
+def _unhealthy(lab: Lab, client: Prober, all_mirror_pods: bool) -> Iterator[str]:
     for machine in lab.dir.machines():
         name = machine.name
         if not client.serves(machine) or (machine.has_etcd and not client.etcd_serves(machine)):
@@ -47,7 +51,8 @@ def _unhealthy(lab: Lab, client: Prober) -> Iterator[str]:
         return client.request(str(lab.spec.network.load_balancer), "GET", path)["items"]
 
     pods = items("/api/v1/pods")
-    if lab.spec.layout == "immutable":  # A new kubelet can take 90 s to create its mirror pods.
+    # The kubelet of a new machine can take 90 s to create its mirror pods.
+    if all_mirror_pods or lab.spec.layout == "immutable":
         hosts = [m.name for m in lab.dir.machines() if m.role == "control-plane"]
         expected = {f"{component}-{host}" for component in COMPONENTS for host in hosts}
         yield from expected - {pod["metadata"]["name"] for pod in pods}

@@ -40,7 +40,7 @@ def images(cluster: Cluster, namespace: str, selector: str) -> set[str]:
 
 def assert_runs(cluster: Cluster, version: str) -> None:
     """Check the version of every component, of kubeadm and of its configuration, without pawl."""
-    wait_until_healthy(cluster.lab)  # includes the mirror pods
+    wait_until_healthy(cluster.lab, all_mirror_pods=True)
     for name in ("kube-apiserver", "kube-controller-manager", "kube-scheduler"):
         assert images(cluster, "kube-system", f"component={name}") == {f"{name}:v{version}"}
     assert images(cluster, "kube-system", "k8s-app=kube-proxy") == {f"kube-proxy:v{version}"}
