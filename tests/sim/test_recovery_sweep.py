@@ -54,8 +54,6 @@ def cases() -> list[str]:
         for component in PHASES[phase]:
             if fault == "unready" and component in ("manager", "scheduler"):
                 continue  # On a real host, pawl observes only whether their process runs.
-            if (layout, phase, component) == ("groups", "nodes", "manager") and count < 3:
-                continue  # A soak needs the healthy mirror pod, which is not simulated.
             # There are two workers. A soak has two new etcd members, or one new group machine.
             most = 2 if component in ("kubelet", "etcd") else 3
             if count <= (1 if (layout, phase, component) == ("groups", "soak", "api") else most):

@@ -227,7 +227,8 @@ async def run_with_prober(
     if prober is None:
         return await execute()
     check_free(cluster.lock)
-    was_running = prober.runs()  # left by a resumable run or started manually
+    # It was started manually or left by a resumable run, which a rollback ends.
+    was_running = prober.runs() and not plan.is_rollback
     try:
         if probe:
             await _start_prober(cluster, prober, plan, run, progress)

@@ -13,7 +13,6 @@ from pawl.app.etcd_data import served_revision
 from pawl.app.rollback_history import journal_run
 from pawl.app.rollback_planning import plan_for_target
 from pawl.core.engine import plan_records
-from pawl.core.model.actions import PointOfNoReturn
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import BackupRecord
 from pawl.core.model.facts.cluster import ClusterState
@@ -50,7 +49,7 @@ async def restorable_snapshots(cluster: Cluster, run: str) -> dict[str, BackupRe
         for step, following in pairwise(plan.steps)
         if step.phase in ("control-plane", *needs_restore)
         if step.id.endswith(canary.BACKUP)
-        or (isinstance(following.action, PointOfNoReturn) and view.step(following.id).done)
+        or (following.is_point_of_no_return and view.step(following.id).done)
     }
     snapshots = {}
     for record in cluster.journal.find(BackupRecord):

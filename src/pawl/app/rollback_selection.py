@@ -13,7 +13,6 @@ from pawl.app.releases import known_releases
 from pawl.app.rollback_history import History, journal_run, read_history
 from pawl.app.rollback_planning import plan_for_target
 from pawl.app.rollback_restore import Restore, prepare_restore, restorable_snapshots
-from pawl.core.model.actions import PointOfNoReturn
 from pawl.core.model.actions.action import is_unread
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts.cluster import ClusterState
@@ -239,7 +238,7 @@ def _is_unambiguous(
         return False
     if not reverts_finalization(state, target):
         return True
-    approvals = (s for s in plan.steps if isinstance(s.action, PointOfNoReturn))
+    approvals = (s for s in plan.steps if s.is_point_of_no_return)
     hop = f"control-plane/{record.minor}."
     has_finalized = all(view.step(s.id).done for s in approvals if s.id.startswith(hop))
     return has_finalized and view.outcome not in ENDED

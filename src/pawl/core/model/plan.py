@@ -15,7 +15,7 @@ from typing import Annotated, Literal
 import msgspec
 
 from pawl import __version__
-from pawl.core.model.actions import AnyAction
+from pawl.core.model.actions import AnyAction, PointOfNoReturn
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.effect_descriptions import STEP_TITLES
@@ -94,6 +94,10 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     estimate_source: EstimateSource = "default"
     rollback: RollbackPath = RollbackPath(name="none", description="")
     approval: str = ""
+
+    @property
+    def is_point_of_no_return(self) -> bool:
+        return isinstance(self.action, PointOfNoReturn)
 
     @property
     def title(self) -> str:

@@ -422,6 +422,7 @@ async def verify_upgrade(action: VerifyUpgrade, ctx: Context) -> str:
     if reason := await ctx.poll(blocker, TRANSIENT_SECONDS, CHECK_INTERVAL_SECONDS):
         raise StepFailed(reason)
     await _require_machines(ctx)
+    await _require_controllers(ctx)
     if await wait_for_applications(ctx) or await wait_for_recovery(ctx):
         await ctx.observe_all()
     await etcd_health.compare_hashes(ctx, only_ready=True)
@@ -451,6 +452,23 @@ async def _require_machines(ctx: Context) -> None:
             f"{reason} Check its size and its failed launches, then run `pawl run`. If the "
             "smaller size is intended, run `pawl runs abort`, which keeps the upgrade."
         )
+
+
+async def _require_controllers(ctx: Context) -> None:
+    """Wait until the controllers are healthy, if the run has changed the control plane. The planner
+    does not notice a crashing controller that has the target version."""
+
+    async def blocker() -> str | None:
+        ctx.safe_point()
+        state = await ctx.observe(*(c.host for c in ctx.state.controllers))
+        down = [f"{c.component} on {c.host}" for c in state.controllers if not c.healthy]
+        return f"{abbreviate(down)} is not healthy." if down else None
+
+    is_changed = any(step.phase == "control-plane" for step in ctx.plan.steps)
+    if not is_changed or all(controller.healthy for controller in ctx.state.controllers):
+        return
+    if reason := await ctx.poll(blocker, ctx.policy.recovery_timeout, CHECK_INTERVAL_SECONDS):
+        raise StepFailed(f"{reason} {ctx.rollback_advice()}")
 
 
 def _late_nodes_note(ctx: Context) -> str:
