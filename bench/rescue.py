@@ -5,7 +5,7 @@
     python bench/rescue.py --simulated     # 3 and 300 workers, in virtual time
 
 The lab requires root. `pawl rollback` alternates with a script that edits the image in each static
-pod manifest over SSH. The script takes no snapshot, verifies nothing and locks out nobody. pawl's
+pod manifest over SSH. The script takes no snapshot and no lock, and verifies nothing. pawl's
 finding about the unchecked objects is waived in advance. Both use the old image on the hosts.
 """
 

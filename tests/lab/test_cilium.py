@@ -78,9 +78,8 @@ def test_broken_configuration_pauses_before_any_drain_and_is_rolled_back(
     pawl("rollback", "--yes", "--no-probe")
 
     assert images(cluster, "kube-system", "k8s-app=cilium") == {f"cilium:v{cluster.old}"}
-    assert (
-        "Rollback to" in json.loads(cluster.helm("history", "cilium", "-ojson"))[-1]["description"]
-    )
+    latest = json.loads(cluster.helm("history", "cilium", "-ojson"))[-1]
+    assert (latest["status"], latest["app_version"]) == ("deployed", cluster.old)
     # Each agent repairs its pods some time after it is Ready, and a request reaches a random pod.
     repeated = [*requests.values()] * 20
     eventually("every request succeeds", lambda: all(map(succeeds, repeated)), START_SECONDS)

@@ -23,7 +23,7 @@ SMALL: dict[str, Any] = {"etcd": 1, "control_planes": 1, "workers": 2, "workload
 
 
 def first_command(drill: Drill) -> str:
-    """Return the first command that stands on its own line in the last output."""
+    """Return the first command that is printed on its own line in the last output."""
     return str(re.findall(r"^ +pawl (.*)$", drill.out, re.MULTILINE)[0])
 
 

@@ -385,7 +385,7 @@ def remaining_steps(plan: Plan, state: ClusterState, config: Config) -> list[Ste
     """Plan the target of a completed plan again, and return the changes that are still needed.
 
     `state` must not contain the workers that the run has skipped. One-time maintenance, such as a
-    reboot, is not planned again. Raises `Refused` if the planner cannot tell what is needed.
+    reboot, is not planned again. Raises `Refused` if the target can no longer be planned.
     """
     replace = msgspec.structs.replace
     target = replace(

@@ -1,7 +1,7 @@
 """Plans the repair of the control plane components that are down.
 
 Every other step needs a working control plane, so the repair is a plan of its own. The rest is
-planned afterward. A component that is down serves nobody, so the limit of one outage at a time and
+planned afterward. A component that is down has no clients, so the limit of one outage at a time and
 the version skew policy do not delay its repair.
 """
 

@@ -50,7 +50,7 @@ async def can_stop(ctx: Context, host: str, components: Collection[str]) -> Verd
 
 
 async def are_crashing(ctx: Context, host: str, components: Collection[str]) -> bool:
-    """Return whether the host confirms that these components serve nobody, so that their stop needs
+    """Return whether the host confirms that these components are down, so that their stop needs
     no redundancy. It is read again only if the last observation suggests that."""
 
     def are_all_crashing(state: ClusterState) -> bool:

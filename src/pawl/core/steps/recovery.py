@@ -225,7 +225,7 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
     first_error: StepFailed | None = None
     state = await ctx.observe_all()
     if not any(a.ready for a in state.api_servers) and down_components.describe_crash_loop(state):
-        # The outage does not end by itself, and an unfinished run prevents an upgrade that ends it.
+        # The outage needs a repair, and an unfinished run prevents an upgrade that ends it.
         return (
             "The API is down, so any cordons and temporary changes to workloads remain until the "
             "next upgrade or rollback."
