@@ -94,10 +94,11 @@ def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Pa
     assert "Announced downtime: shop/StatefulSet/redis" in run
     assert versions(tmp_path) == ({NEW}, {NEW})
     assert "were not measured" in pawl(tmp_path, "report")
-    assert f"API servers   3 on {OLD}\n" in pawl(tmp_path, "rollback")
+    whole = pawl(tmp_path, "rollback")
+    assert f"API servers   3 on {OLD}\n" in whole
+    assert "shop/StatefulSet/redis (about" in whole
     workers = ("rollback", "--to", OLD, "--pool", "default")
     preview = pawl(tmp_path, *workers)
-    assert "shop/StatefulSet/redis (about" in preview
     assert f"API servers   3 on {NEW}\n" in preview
     assert f"kubelets      3 on {NEW}, 3 on {OLD}\n" in preview
     assert "Full report" not in pawl(tmp_path, *workers, "--yes", "-o", "json")

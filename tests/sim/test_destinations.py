@@ -29,7 +29,7 @@ from support.sim.harness import (
     virtual,
 )
 from support.sim.maintenance import cluster_with, cordoned
-from support.sim.rollback import FAST_POLICY, KillAt, rollback_plan_for
+from support.sim.rollback import FAST_POLICY, KillAt, planned_rollback
 
 GPU = "nvidia.com/gpu"
 SSD = PodShape(node_selector=(("disktype", "ssd"),))
@@ -162,7 +162,7 @@ async def test_rollback_needs_an_acceptance_for_untested_images(change: str) -> 
     await complete(cluster, plan_for(cluster, change))
     nodes = (f"{name}-{n}" for name in ("worker", "default-new") for n in range(1, 5))
     cluster.world.pods.image_pulls = dict.fromkeys(nodes, Unknown("no test pod is admitted"))
-    back = rollback_plan_for(cluster)
+    back = await planned_rollback(cluster.session())
     assert "could not confirm" in (await run_plan(cluster, back, run="back")).why
     accept_regressions(cluster.session(), "back", by="ana", why="The image is cached.")
     cluster.journal.append(Resumed(at=0.0, run="back", by="ana"))

@@ -6,6 +6,7 @@ from functools import partial
 
 import anyio
 import pytest
+from msgspec.structs import replace
 
 from pawl.app.operator_commands import approve, pause
 from pawl.app.plan import Goal, plan
@@ -81,7 +82,7 @@ async def test_paused_run_resumes_and_reports_its_progress() -> None:
     assert stopped.ended.why.startswith("Paused by ana: lunch.")
     result = await resume(session, by="ana", progress=recorder)
     assert result.done
-    assert recorder.results == [result]
+    assert recorder.results == [replace(result, report=None)]  # The report follows the run.
     first, *steps = recorder.steps
     assert first != "0 done"
     assert steps[-1] == "verify"

@@ -121,9 +121,13 @@ def running_components(state: ClusterState) -> Components:
 
 
 async def offered_rollbacks(cluster: SimCluster) -> list[RollbackRequest]:
-    """Return the default rollback of the run, followed by its alternatives."""
+    """Return the default rollback of the run, followed by its alternatives within the skew
+    policy. test_early_emulation.py covers the other one."""
     found = await select_rollback(cluster.session())
-    return [found.request, *(each.request for each in found.alternatives)]
+    return [
+        found.request,
+        *(each.request for each in found.alternatives if not each.request.emulate),
+    ]
 
 
 async def follow_rollback(cluster: SimCluster, request: RollbackRequest) -> Components:

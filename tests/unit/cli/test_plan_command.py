@@ -263,7 +263,7 @@ class FakeJournal:
     def runs(self) -> tuple[str, ...]:
         return ("r1",)
 
-    def plan(self, digest: str) -> Plan:
+    def plan(self, digest: str, *, past: bool = False) -> Plan:
         if digest != self._plan.digest:
             raise KeyError(digest)
         return self._plan
@@ -293,7 +293,7 @@ def test_past_durations_are_used_for_predictions() -> None:
 
 def test_runs_without_a_stored_plan_provide_no_durations() -> None:
     class MissingPlanJournal(FakeJournal):
-        def plan(self, digest: str) -> Plan:
+        def plan(self, digest: str, *, past: bool = False) -> Plan:
             raise KeyError(digest)
 
     assert (

@@ -282,7 +282,8 @@ def test_only_nodes_that_change_are_drained() -> None:
     assert nodes_to_drain(s, replace(IN_PLACE, only=("etcd",))) == ()
     assert nodes_to_drain(s, replace(IN_PLACE, kubernetes="")) == ()
     assert nodes_to_drain(s, replace(IN_PLACE, pool="nowhere")) == ()
-    newer = edits.node(s, "worker-2", kubelet="1.37.1")
+    newer = edits.node(s, "worker-2", kubelet="1.37.0")
+    newer = edits.node(newer, "worker-3", kubelet="1.37.1")
     assert nodes_to_drain(newer, IN_PLACE) == ("worker-1", "worker-3")
 
 

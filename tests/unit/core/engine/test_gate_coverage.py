@@ -45,7 +45,7 @@ PORTS = {
     "hooks": (hooks.Hooks, "run", ""),
     "add_ons": (
         add_ons.AddOns,
-        "install roll_back set_images unlock delete_proxy_pods",
+        "install set_images unlock delete_proxy_pods",
         "read charts chart_metadata proxy_pods",
     ),
     "kubeadm": (hosts.Kubeadm, "upgrade renew", "list_images pull_image restore_cri_socket"),

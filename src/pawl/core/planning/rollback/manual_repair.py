@@ -31,11 +31,11 @@ def instructions(state: ClusterState, target: Target) -> Iterator[str]:
         hosts = [h for h in down.hosts_of(state, name) if not down.lacks_dependency(state, h, name)]
         if broken := [host for host in hosts if down.is_down(state, host, name)]:
             it = state.installed(broken[0], name)
-            option = "--etcd" if name == "etcd" else "--to"
+            fix = "pawl upgrade --etcd VERSION" if name == "etcd" else "pawl upgrade --to VERSION"
             yield (
                 f"{name} {it.version} is down on {abbreviate(broken)}, and this rollback has no "
                 f"other version that can start there. Check {it.log_hint} and fix the cause. If a "
-                f"later patch release fixes it, run `pawl upgrade {option} VERSION`."
+                f"later patch release fixes it, run `{fix}`."
             )
     for group in (g for g in state.groups if g.role != "worker"):
         name = "etcd" if group.role == "etcd" else down.API_SERVER
