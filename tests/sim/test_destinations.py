@@ -166,7 +166,8 @@ async def test_rollback_needs_an_acceptance_for_untested_images(change: str) -> 
     assert "could not confirm" in (await run_plan(cluster, back, run="back")).why
     accept_regressions(cluster.session(), "back", by="ana", why="The image is cached.")
     cluster.journal.append(Resumed(at=0.0, run="back", by="ana"))
-    assert (await run_plan(cluster, back, run="back")).outcome == "done"
+    ended = await run_plan(cluster, back, run="back")
+    assert ended.outcome == "done", ended.why
 
 
 @pytest.mark.parametrize(

@@ -127,6 +127,6 @@ async def _forecast_drains(cluster: Cluster, plan: Plan, state: ClusterState) ->
     except Unreachable as error:  # Each drain reads the workloads again.
         return DrainForecast(unread=(Unread(source="workloads", why=str(error)),))
     runtime = max(step.action.maintenance.containerd for step in plan.steps)
-    target = Target(kubernetes=plan.target.kubernetes, containerd=runtime, nodes=nodes)
+    target = replace(plan.target, containerd=runtime, nodes=nodes)
     timeout = cluster.config.policy.timeouts.eviction
     return forecast_drains(facts, state, target, pace=plan.pace, eviction_timeout=timeout)

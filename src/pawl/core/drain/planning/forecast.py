@@ -107,11 +107,11 @@ def _replaced(state: ClusterState, target: Target) -> dict[str, bool]:
         part = "nodes" if group.role == "worker" else group.role
         if part not in (target.only or ("nodes", "control-plane")):
             continue
-        for machine in group.active if part != "nodes" or target.selects(group.name) else ():
+        for machine in group.active:
             node = state.node_on(machine.name)
-            if node and (
-                machine.outdated or not machines.is_release(node.kubelet or "", target.kubernetes)
-            ):
+            if node is None or (part == "nodes" and not target.selects(group.name, node.name)):
+                continue
+            if machine.outdated or not machines.is_release(node.kubelet or "", target.kubernetes):
                 found[node.name] = group.surges
     return found
 
