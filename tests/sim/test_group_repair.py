@@ -172,6 +172,7 @@ async def test_repair_stops_if_the_kubelets_are_two_minor_versions_newer() -> No
     assert await drill.pawl("rollback --to 1.32.9 --yes") != 0
     assert "Pass --to 1.33" in drill.out
     assert drill.world.changes == []
+    await follow_advice(drill, "rollback --to 1.33 --yes", lambda: "1.33" in drill.serves())
 
 
 @virtual

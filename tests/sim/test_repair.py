@@ -12,6 +12,7 @@ from pawl.app.rollback_planning import plan_for_target
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.add_ons import KUBE_PROXY
+from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.plan import Origin, Target
 from pawl.core.model.upgrade_record import PreviousVersions
 from pawl.core.preflight.down_components import is_down
@@ -223,16 +224,42 @@ async def test_api_server_that_only_pawl_cannot_reach_is_not_down() -> None:
     assert is_down(edits.balancer(state, "cp-2", check="down"), "cp-2", API)
 
 
+@pytest.mark.parametrize("groups", [(), ("control-plane",)])
 @virtual
-async def test_worker_without_a_host_is_skipped_if_dead_and_otherwise_refused() -> None:
+async def test_live_worker_without_a_host_is_refused_until_its_node_is_deleted(
+    groups: tuple[GroupRole, ...],
+) -> None:
+    drill = await small_drill(groups=groups, workers=3)
+    node = drill.world.nodes["worker-3"]
+    session, state = drill.cluster.session(), drill.cluster.state()
+    state = replace(state, hosts=tuple(h for h in state.hosts if h.name != node.name))
+    target, origin = Target(kubernetes=OLD, previous=PreviousVersions()), Origin(run="", plan="")
+    with pytest.raises(Refused, match=r"N009 Node worker-3.*delete the node"):
+        await plan_for_target(session, edits.node(state, node.name, host=""), target, origin)
+    state = replace(state, nodes=tuple(n for n in state.nodes if n.name != node.name))
+    assert await plan_for_target(session, state, target, origin)
+
+
+@virtual
+async def test_dead_worker_without_a_host_is_skipped() -> None:
     cluster = (await small_drill()).cluster
     state, target = cluster.state(), Target(kubernetes=OLD, previous=PreviousVersions())
     state = replace(state, hosts=tuple(h for h in state.hosts if h.name != "worker-2"))
     state, origin = edits.node(state, "worker-2", host=""), Origin(run="", plan="")
-    with pytest.raises(Refused, match="N009 Node worker-2"):
-        await plan_for_target(cluster.session(), state, target, origin)
     dead = edits.node(state, "worker-2", ready=False)
     plan = await plan_for_target(cluster.session(), dead, target, origin)
     assert plan is not None
     assert [step.id for step in plan.steps if "worker-2" in step.id] == []
     assert "PAWL-B021" in [each.code for each in plan.findings]
+
+
+@virtual
+async def test_unreadable_upgrade_record_names_the_load_balancer_as_the_remedy() -> None:
+    drill = await crashed(API, "cp-1")
+    for name in ("cp-2", "cp-3"):
+        drill.world.balancer[name].admin = "maint"
+    assert await drill.pawl(ROLL_BACK) != 0
+    assert "sends traffic to a ready API server (cp-2" in drill.out
+    assert drill.world.changes == []
+    drill.world.balancer["cp-2"].admin = "ready"
+    await follow_advice(drill, ROLL_BACK, lambda: drill.versions(API)[0] == OLD)

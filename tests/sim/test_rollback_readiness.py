@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.check import waivers
+from pawl.app.rollback_planning import plan_for_target
 from pawl.app.rollback_rehearsal import RollbackRehearsal
 from pawl.app.rollback_selection import find_rollback
 from pawl.check.adapters.rollback import check_objects
@@ -20,14 +21,16 @@ from pawl.check.rollback.versions import Downgrade
 from pawl.core.model.errors import ConfigError, Refused, Unreachable
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.findings import Finding, finding
-from pawl.core.model.plan import Plan, Target
+from pawl.core.model.plan import Origin, Plan, Target
 from pawl.core.model.rehearsal import Rehearsal, Verdict
+from pawl.core.model.upgrade_record import AddOnChange, PreviousVersions
 from pawl.core.model.waivers import Waiver
 from pawl.core.planning import overview, render
 from pawl.core.planning.rollback.target import RollbackRequest
 from pawl.core.release_data.store import default_release_data
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.compat_sources import FixedObjects
+from support.sim.add_ons import CILIUM, with_add_ons
 from support.sim.drill import NEW, OLD, Drill
 from support.sim.harness import RUN, build_plan, run_plan, virtual
 from support.sim.rollback import FAST_POLICY
@@ -191,3 +194,30 @@ async def test_repair_is_not_refused_for_the_crashed_server_or_for_kube_proxy() 
     assert plan.is_repair
     with pytest.raises(Refused, match="B006 the API server"):
         await plan_without(healthy.url)
+
+
+@pytest.mark.parametrize("was_upgraded", [False, True])
+@virtual
+async def test_repair_reports_an_add_on_unless_the_rollback_reverts_it(was_upgraded: bool) -> None:
+    drill = Drill(kubernetes=NEW, workers=1, workloads=False)
+    with_add_ons(drill.cluster, CILIUM)
+    drill.crash("kube-apiserver", "cp-1")
+    await drill.wait(120)
+    image = Container(name="proxy", image=f"registry.k8s.io/kube-proxy:v{NEW}")
+    agent = WorkloadFact(
+        kind="DaemonSet", namespace="kube-system", name="cilium", containers=(image,)
+    )
+
+    async def read() -> InventoryFacts:
+        return InventoryFacts(workloads=(agent,))
+
+    session: Any = drill.cluster.session()
+    session.inventory_source = lambda *_, **__: SimpleNamespace(read=read)
+    change = AddOnChange(workload=CILIUM.workload, previous="1.16.5", installed="1.17.9")
+    target = Target(kubernetes=OLD, previous=PreviousVersions(add_ons=(change,) * was_upgraded))
+    planning = plan_for_target(session, drill.cluster.state(), target, Origin(run="", plan=""))
+    if was_upgraded:
+        assert await planning
+    else:
+        with pytest.raises(Refused, match="B005"):
+            await planning

@@ -9,8 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app import own_plans
+from pawl.app.check.waivers import load_if_exists
 from pawl.app.operator_commands import pause
 from pawl.app.plan import Goal, plan
+from pawl.app.rollback import run_rollback
 from pawl.app.rollback_selection import find_rollback
 from pawl.app.run import resume, run
 from pawl.core.model.errors import ArtifactError, Refused
@@ -19,13 +21,16 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Target
 from pawl.core.model.version import Version
 from pawl.core.planning import planner
+from pawl.core.planning.rollback.target import RollbackRequest
 from pawl.core.ports.artifacts import Artifact, ArtifactFile
 from pawl.core.ports.observer import Observer, Sample
 from pawl.simulator.cluster import SimCluster
 from support.groups import SKEW_WAIVER
+from support.sim.drill import API, OLD
 from support.sim.group_runs import At
 from support.sim.groups import assert_settled, grouped
 from support.sim.harness import versions, virtual
+from support.sim.recovery import first_advice, small_drill
 
 
 class WithoutEtcd:
@@ -114,3 +119,25 @@ async def test_single_control_plane_is_upgraded_in_place_without_etcd_access() -
     assert "PAWL-H052" in {finding.code for finding in upgrade.findings}
     assert (await run(session, upgrade)).done
     assert versions(cluster)["kubelet"] == {"1.37.0"}
+
+
+@virtual
+async def test_repair_of_a_machine_that_may_run_etcd_needs_the_printed_waiver() -> None:
+    drill = await small_drill(groups=("control-plane", "worker"))
+    drill.crash(API, *drill.world.groups["control-plane"].revisions)
+    await drill.wait(120)
+    cluster, request = drill.cluster, RollbackRequest(kubernetes=OLD)
+    findings = replace(cluster.config.findings, waivers=str(drill.workstation() / "waivers.yaml"))
+    drill.settings["findings"]["waivers"] = findings.waivers
+    cluster.config = replace(cluster.config, hosts=(), ssh=None, etcd=None, findings=findings)
+    session = cluster.session()
+    session.observer, session.etcd = WithoutEtcd(session.observer), None
+    with pytest.raises(Refused, match="PAWL-G017 group control-plane") as refused:
+        await find_rollback(session, request)
+    assert await drill.pawl(first_advice(str(refused.value))) == 0
+    session.waivers = load_if_exists(Path(findings.waivers)).by_code
+    repair = (await find_rollback(session, request)).plan
+    assert repair is not None
+    result = await run_rollback(session, "", repair, by="ana", probe=False)
+    assert result.done, result.ended.why
+    assert drill.versions(API) == [OLD] * 3

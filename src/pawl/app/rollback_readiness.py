@@ -218,14 +218,11 @@ def _reverted_add_ons(plan: Plan, state: ClusterState) -> set[str]:
     for step in plan.steps:
         after = step.action.after(after)
     # PAWL-B011 and PAWL-B020 cover the add-ons that stay new until the rest of the rollback.
-    reverted = [
-        each
-        for each in state.add_ons
-        if plan.is_repair
-        or (plan.target.emulate and each.workload in KUBEADM_ADD_ONS)
-        or after.add_on(each.workload) != each
-    ]
-    return {name for a in reverted for name in (a.helm.workloads if a.helm else (a.workload,))}
+    later = set(KUBEADM_ADD_ONS if plan.is_repair or plan.target.emulate else ())
+    if plan.is_repair and (previous := plan.target.previous):
+        later |= {change.workload for change in previous.add_ons if not change.is_irreversible}
+    reverted = [a for a in state.add_ons if a.workload in later or after.add_on(a.workload) != a]
+    return {name for add_on in reverted for name in add_on.workloads}
 
 
 def _with_owners(

@@ -182,6 +182,7 @@ def faults(world: World, effect: Effect, node: str) -> Iterator[Fault]:
     sources += ["machines"] * (name in ("stop-member", "remove-from-balancer"))
     if name in ("kubeadm-upgrade", "install-add-on", "apply-crds"):
         sources.append("nodes" if node or " apply " in effect.target else "add-on")
+    sources += ["add-on"] * (name == "set-images")
     yield from (("unreadable", source) for source in sources)
     # An empty list of pods or volumes is a valid answer.
     yield from (("empty", source) for source in sources if source in FIELDS)

@@ -298,6 +298,10 @@ class Context:
             self.reach(f"{found.code} {found.subject}", found.waived)
         return bool(found.waived)
 
+    def describe_blocker(self, found: Finding) -> str:
+        """Return a blocker's message, with the command that waives it if `accepts` would use it."""
+        return waivers.format_blocker(found) if self.plan.is_rollback else found.sentence()
+
     def pods_moved(self) -> int:
         """Return how many pods this step has moved, over all its attempts."""
         return self._record.view().step(self.step.id).moved

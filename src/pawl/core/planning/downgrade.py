@@ -27,6 +27,7 @@ from pawl.core.planning.early_emulation import plan_early_emulation
 from pawl.core.planning.kubeadm import plan_kubeadm_config
 from pawl.core.planning.maintenance_steps import roll_back_containerd
 from pawl.core.preflight import interrupted, rollback_limits
+from pawl.core.preflight.checks.nodes import unknown_host_remedy
 from pawl.core.preflight.down_components import has_crashed_kubelet
 from pawl.core.preflight.excluded_workers import workers_of
 from pawl.core.preflight.versions import version_of
@@ -151,11 +152,10 @@ def _stage_first(draft: Draft, release: Version) -> None:
 def _nodes(draft: Draft, release: Version, *, is_serving: bool) -> None:
     """Add the steps for the nodes and for the add-ons that run on them."""
     kubelets = _differing(draft, "kubelet", release)
-    unknown = [n.name for n in kubelets if n.ready and not draft.state.host(n.host or n.name)]
-    if unknown and not draft.state.groups:  # The Node of a deleted machine stays Ready for a while.
+    if unknown := [n.name for n in kubelets if n.ready and not draft.state.host(n.host or n.name)]:
         draft.refuse(
             f"Node {abbreviate(unknown)} does not match any host in pawl.yaml, so its kubelet "
-            "cannot be rolled back. Set workers.from_api, or add its host under `hosts`.",
+            f"cannot be rolled back. {unknown_host_remedy(draft.config)}",
             "N009",
         )
     # A NotReady worker stalls DaemonSet rollouts and other drains, and its rollback may repair it.

@@ -52,6 +52,17 @@ def runs_no_etcd(state: ClusterState, group: Group, machines: Collection[Machine
     return HOLDS
 
 
+def unknown_etcd_location(group: Group, reason: str) -> Finding:
+    """Return the blocker for a group that may run etcd, if pawl has no access to etcd."""
+    return finding(
+        "G017",
+        Subject("group", group.name),
+        f"{reason} Deleting such machines can destroy the cluster's data.",
+        "Add the `etcd` section to pawl.yaml. Waive this finding only if etcd runs elsewhere, or "
+        "if each new machine takes over the old one's member, as in kOps.",
+    )
+
+
 def planned_group(state: ClusterState, group: Group, identity: str = "") -> PlannedGroup:
     """Return a plan's record of a group. A rollback passes the `identity` at the upgrade."""
     added = {m.id for m in added_machines(state, group)}

@@ -65,9 +65,9 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
     managed = {
         a.workload: KUBEADM_ADD_ONS[a.workload] for a in found if a and not a.externally_managed
     }
-    await gate.require(ctx, partial(admits_new_pods, ctx, managed))
     for workload, name in managed.items():
-        target, conditions = f"{host} {name} {version}", [partial(_is_managed, ctx, workload)]
+        target = f"{host} {name} {version}"
+        conditions = [partial(admits_new_pods, ctx, managed), partial(_is_managed, ctx, workload)]
         async with gate.destructive(ctx, "kubeadm-upgrade", target, conditions) as permit:
             await kubeadm.upgrade(host, name, release, permit.epoch)
     note = "".join(
@@ -94,8 +94,8 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
 async def set_add_on_images(action: SetAddOnImages, ctx: Context) -> str:
     workload = action.workload
     if (await _read(ctx, workload)).images != action.images:
-        await gate.require(ctx, partial(admits_new_pods, ctx, [workload]))
-        async with gate.destructive(ctx, "set-images", workload, (), on_host=False):
+        conditions = [partial(admits_new_pods, ctx, [workload])]
+        async with gate.destructive(ctx, "set-images", workload, conditions, on_host=False):
             await ctx.ports.add_ons.set_images(workload, action.images)
     await _wait_for_rollout(ctx, workload, action.limits or {})
     return f"{name_of(workload)} runs {', '.join(image for _, image in action.images)} everywhere."
@@ -287,7 +287,8 @@ def _runs_planned_version(action: InstallAddOn | ApplyCrds, found: AddOn) -> Ver
 
 
 async def _can_install(action: InstallAddOn, ctx: Context) -> Verdict:
-    """Check that an add-on runs a planned version, and is healthy if its upgrade has not begun."""
+    """Check that an add-on runs a planned version, is healthy if its upgrade has not begun, and
+    can create new pods."""
     found = await _read(ctx, action.workload)
     if isinstance(verdict := _runs_planned_version(action, found), Violated):
         return verdict
@@ -298,10 +299,11 @@ async def _can_install(action: InstallAddOn, ctx: Context) -> Verdict:
             f"until {owner} has deployed it, then run `pawl run`.",
             "pause",
         )
-    if running == action.new or action.is_rollback or not ctx.timeouts.daemonsets_ready:
-        return HOLDS
+    is_upgrade = running != action.new and not action.is_rollback
     is_healthy = found.is_rolled_out(len(ctx.exclusion().dead_nodes))
-    return HOLDS if is_healthy else Violated(found.rolling)
+    if is_upgrade and ctx.timeouts.daemonsets_ready and not is_healthy:
+        return Violated(found.rolling)
+    return await admits_new_pods(ctx, found.workloads)
 
 
 def _approved_settings(action: InstallAddOn | ApplyCrds, ctx: Context) -> AddOnConfig:

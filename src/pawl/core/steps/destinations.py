@@ -13,9 +13,10 @@ import anyio
 import msgspec
 
 from pawl.core.drain.execution.drain_order import DrainOrder, drain_order
+from pawl.core.drain.execution.move_checks import unread_workloads
 from pawl.core.drain.planning import node_changes
 from pawl.core.drain.planning.scenario import replacement_node
-from pawl.core.drain.planning.webhooks import rejected_pods
+from pawl.core.drain.planning.webhooks import ADMISSION_SOURCES, rejected_pods
 from pawl.core.engine.application_monitor import OUTAGE_PREFIX
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Context
@@ -37,6 +38,8 @@ MAX_IMAGE_TESTS = 10
 """The number of test pods that one drain runs at once."""
 MAX_TESTED_NODES = 3
 """The number of a pod's likely destinations that pull its images."""
+REPLICATED_KINDS = ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet")
+"""The kinds whose controller keeps `spec.replicas` pods."""
 
 
 async def checked_drain_order(ctx: Context, node: str, *, will_delete: bool) -> DrainOrder:
@@ -134,18 +137,23 @@ def _admission_problems(ctx: Context, order: DrainOrder, node: str) -> list[Regr
 
 
 def _missing_pods(ctx: Context, order: DrainOrder, node: str) -> list[Regression]:
-    """Return the node's Deployments that already lack pods, so that an evicted one may not return.
+    """Return the node's workloads that already lack pods, so that an evicted one may not return.
 
     This reveals causes that pawl cannot observe, such as a webhook outside the cluster or a hung
-    controller manager. A Deployment that lacked pods before the run only keeps its last Ready pod.
+    controller manager. A workload that lacked pods before the run only keeps its last Ready pod.
     """
     existing = Counter(p.owner for p in order.facts.pods if not (p.terminating or p.finished))
+    changing = {p.owner for p in order.facts.pods if p.terminating or not p.ready}
     evicted = {pod.owner for pod in _evicted_pods(order, node)}
     last = {pod.owner for pod in _last_pods(order, node)}
     problems = []
     for each in order.facts.controllers:
         key = each.key
-        if each.kind != "Deployment" or key not in evicted or existing[key] >= each.replicas:
+        if each.kind not in REPLICATED_KINDS or key not in evicted:
+            continue
+        # A StatefulSet recreates a pod only after it has terminated, and by default only while
+        # the pods before it are Ready.
+        if existing[key] >= each.replicas or (each.kind == "StatefulSet" and key in changing):
             continue
         is_tolerated = ctx.applications.tolerated_ready(key) is not None and key not in last
         if is_tolerated or ctx.applications.may_go_down(key):
@@ -163,6 +171,11 @@ def _missing_pods(ctx: Context, order: DrainOrder, node: str) -> list[Regression
 async def admits_new_pods(ctx: Context, workloads: Collection[str]) -> Verdict:
     """Check that a rolling update of these workloads could replace the pods that it deletes."""
     facts = await ctx.ports.workloads.read()
+    for gap in facts.gaps:
+        unread = unread_workloads(gap.source, gap.why)
+        if gap.source in ADMISSION_SOURCES and not ctx.accepts(unread):
+            text = ctx.describe_blocker(unread)
+            return Unknown(f"cannot check whether a webhook rejects new pods: {text}")
     for pod, hook in rejected_pods(facts):
         if pod.ready and pod.owner in workloads:
             return Violated(

@@ -14,7 +14,6 @@ from pawl.core.engine.context import Context
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.findings import Finding, finding
 from pawl.core.model.kube.owners import is_task
-from pawl.core.model.waivers import format_blocker
 from pawl.core.ports.kube import Pod
 
 MAX_LIST_AGE_SECONDS = 1.0
@@ -92,10 +91,9 @@ class NodePods:
                 "node. Delete or move the pod, then run `pawl run`.",
                 "fail",
             )
-        describe = format_blocker if ctx.plan.is_rollback else Finding.sentence
         for unread in (unread_workloads(gap.source, gap.why) for gap in order.gaps):
             if not ctx.accepts(unread):
-                why = f"cannot drain {self._node}: {describe(unread)}"
+                why = f"cannot drain {self._node}: {ctx.describe_blocker(unread)}"
                 # An abort keeps a surplus machine if its drain is interrupted.
                 return Violated(why, "pause") if ctx.view().aborted else Unknown(why)
         workloads = {p.workload for p in pods}
@@ -107,5 +105,5 @@ class NodePods:
         ]
         for found in blockers:
             if not ctx.accepts(found):
-                return Violated(f"{describe(found)} Then run `pawl run`.", "pause")
+                return Violated(f"{ctx.describe_blocker(found)} Then run `pawl run`.", "pause")
         return HOLDS

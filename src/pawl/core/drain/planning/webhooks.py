@@ -13,6 +13,12 @@ from pawl.core.drain.planning.scope import MoveScope
 from pawl.core.model.findings import Severity, Subject
 from pawl.core.model.kube.facts import AdmissionWebhook, Pod, Selector, Workloads
 
+ADMISSION_SOURCES = (
+    *("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration"),
+    *("Namespace", "Service", "ReplicaSet", "Pod"),
+)
+"""The resource lists without which `rejected_pods` is unreliable."""
+
 
 def _backends(facts: Workloads) -> Iterator[tuple[AdmissionWebhook, list[Pod]]]:
     """Yield each webhook that fails closed and runs in the cluster, with its backend pods."""

@@ -26,7 +26,7 @@ def _rollout_seconds(workload: str, state: ClusterState, limits: ProxyLimits = U
     """Estimate the seconds of a rolling update. A DaemonSet is updated one node at a time, except
     in the pools in `limits`, whose batches double after a canary."""
     found = state.add_on(workload)
-    names = found.helm.workloads if found and found.helm else (workload,)
+    names = found.workloads if found else (workload,)
     sizes = Counter(map(state.pool_of, state.nodes))
     batches = [sizes.pop(pool, 0) // n + n.bit_length() for pool, n in (limits or {}).items()]
     rounds = sizes.total() + max(batches, default=0)

@@ -95,6 +95,11 @@ class AddOn(Fact, frozen=True, kw_only=True):
     instances: int = 0
     helm: HelmRelease | None = None
 
+    @property
+    def workloads(self) -> tuple[str, ...]:
+        """The workloads that a new version changes, as "NAMESPACE/KIND/NAME"."""
+        return self.helm.workloads if self.helm else (self.workload,)
+
     def is_rolled_out(self, dead_nodes: int) -> bool:
         """Return whether the rollout is complete, except for one pod on each dead node."""
         return not self.rolling or 0 < max(self.unready, self.outdated) <= dead_nodes

@@ -12,7 +12,11 @@ from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.version import Minor
 from pawl.core.preflight import quorum, skew
 from pawl.core.preflight.checks.facts import Facts, check
-from pawl.core.preflight.deletions import runs_no_etcd, unfinished_replacements
+from pawl.core.preflight.deletions import (
+    runs_no_etcd,
+    unfinished_replacements,
+    unknown_etcd_location,
+)
 
 _PROBLEM_CODES: dict[ProblemKind, str] = {
     "rollout-active": "G001",
@@ -267,13 +271,7 @@ def deletions(facts: Facts) -> Iterator[Finding]:
     for group in replaced:
         verdict = runs_no_etcd(state, group, group.active)
         if isinstance(verdict, Unknown) and not state.etcd_access:
-            yield finding(
-                "G017",
-                _subject(group),
-                f"{verdict.reason} Deleting such machines can destroy the cluster's data.",
-                "Add the `etcd` section to pawl.yaml. Waive this finding only if etcd runs "
-                "elsewhere, or if each new machine takes over the old one's member, as in kOps.",
-            )
+            yield unknown_etcd_location(group, verdict.reason)
         if group.role == "etcd" and not group.can_stop:
             yield finding(
                 "G019",

@@ -11,6 +11,7 @@ from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, PRESSURE
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
+from pawl.core.model.settings.config import Config
 from pawl.core.model.version import minor_of
 from pawl.core.preflight import interrupted, skew
 from pawl.core.preflight.checks.facts import Facts, check
@@ -154,12 +155,21 @@ def known_hosts(facts: Facts) -> Iterator[Finding]:
                 "N009",
                 f"node {name}",
                 "does not match any host in pawl.yaml, so its kubelet cannot be upgraded.",
-                "Set workers.from_api, or add its host under `hosts` and set `node` if the names "
-                "differ. If the host no longer exists, delete the node."
-                if facts.config.ssh
-                else "Add its machine group under `groups`, or select another pool with --pool. If "
-                "the machine no longer exists, delete the node.",
+                unknown_host_remedy(facts.config),
             )
+
+
+def unknown_host_remedy(config: Config) -> str:
+    """Return the remedy for PAWL-N009, which also blocks a rollback."""
+    if config.ssh:
+        return (
+            "Set workers.from_api, or add its host under `hosts` and set `node` if the names "
+            "differ. If the host no longer exists, delete the node."
+        )
+    return (
+        "Add its machine group under `groups`, or select another pool with --pool. If the machine "
+        "no longer exists, delete the node."
+    )
 
 
 @check(N017="a node has the name of a host that does not run it")
