@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from lab.cluster import Lab
 from lab.probe import wait
 from lab.versions import resolve
 from lab.workloads import NAMESPACE
@@ -25,7 +26,7 @@ from support.lab.service_user import ServiceUser
 from support.versions import PREBUILT
 
 OLD, NEW = PREBUILT
-MINORS = ("1.33", "1.34")
+MINORS, EARLIER_MINORS = ("1.33", "1.34"), ("1.32", "1.33")
 API, MANAGER = "kube-apiserver", "kube-controller-manager"
 ROLL_BACK = ("rollback", "--to", OLD, "--yes", "--no-probe")
 """The tests measure the user impact with their own clients."""
@@ -36,10 +37,14 @@ def upgrade(pawl: Pawl, version: str) -> None:
     pawl.run()
 
 
+def create(make: LabMaker, minors: tuple[str, str]) -> Lab:
+    shape = {"layout": "kubeadm", "control_planes": 3, "workers": 2}
+    return make(f"s{minors[0][2:]}", kubernetes=minors[0], to=minors[1:], **shape)
+
+
 def upgraded(make: LabMaker, at: Path, minors: tuple[str, str] = MINORS) -> tuple[Cluster, Pawl]:
     """Return a cluster after a completed upgrade, and a workstation that did not run it."""
-    shape = {"layout": "kubeadm", "control_planes": 3, "workers": 2}
-    lab = make(f"s{minors[0][2:]}", kubernetes=minors[0], to=minors[1:], **shape)
+    lab = create(make, minors)
     upgrade(workstation(lab, at / "first", minors), resolve("kubernetes", minors[1]))
     wait_until_healthy(lab)
     return Cluster(lab, at), workstation(lab, at / "second", minors)
@@ -89,27 +94,9 @@ def test_all_api_servers_crash_and_pawl_is_killed(reused_lab: LabMaker, tmp_path
     assert_runs(cluster, OLD)
 
 
-def test_one_api_server_crashes_and_a_worker_is_off(reused_lab: LabMaker, tmp_path: Path) -> None:
-    cluster, _ = upgraded(reused_lab, tmp_path)
-    cluster.lab.add("worker-3", "worker", versions={"kubernetes": NEW})
-    wait_until_healthy(cluster.lab)
-    pawl = workstation(cluster.lab, tmp_path / "third", MINORS)  # Its hosts include the new one.
-    cluster.lab.power_off("worker-3")
-    is_lost = ("wait", "node/worker-3", "--for=condition=Ready=Unknown", "--timeout=5m")
-    with crashing(cluster, API, NEW, "cp-2"):
-        cluster.ssh("cp-1", *KUBECTL, *is_lost)
-        with without_user_impact(cluster):
-            print(output := pawl(*ROLL_BACK, ok=(1,)))  # A skipped node is not a success.
-    assert kubelets(cluster) == dict.fromkeys(kubelets(cluster), OLD) | {"worker-3": NEW}
-    assert "kubectl cordon worker-3" in output
-    cluster.lab.power_on("worker-3")
-    wait_until_healthy(cluster.lab)
-    print(pawl(*ROLL_BACK))
-    assert_runs(cluster, OLD)
-
-
-@pytest.mark.irreversible
-@pytest.mark.parametrize("minors", [MINORS, ("1.32", "1.33")], ids="-".join)
+@pytest.mark.parametrize(
+    "minors", [pytest.param(MINORS, marks=pytest.mark.irreversible), EARLIER_MINORS], ids="-".join
+)
 def test_webhook_works_only_with_the_old_version(
     minors: tuple[str, str], reused_lab: LabMaker, tmp_path: Path
 ) -> None:
@@ -127,3 +114,27 @@ def test_webhook_works_only_with_the_old_version(
         upgrade(pawl, resolve("kubernetes", minors[1]))
     assert_runs(cluster, resolve("kubernetes", minors[1]))
     assert cluster.ssh("cp-1", *pods) == before, "neither direction needs a drain"
+
+
+@pytest.mark.irreversible
+def test_one_api_server_crashes_and_a_worker_is_off(reused_lab: LabMaker, tmp_path: Path) -> None:
+    old, new = (resolve("kubernetes", minor) for minor in EARLIER_MINORS)
+    roll_back = ("rollback", "--to", old, "--yes", "--no-probe")
+    cluster = Cluster(create(reused_lab, EARLIER_MINORS), tmp_path)
+    if set(kubelets(cluster).values()) != {new}:  # The previous test leaves its lab upgraded.
+        cluster, _ = upgraded(reused_lab, tmp_path, EARLIER_MINORS)
+    cluster.lab.add("worker-3", "worker", versions={"kubernetes": new})
+    wait_until_healthy(cluster.lab)
+    pawl = workstation(cluster.lab, tmp_path / "third", EARLIER_MINORS)  # It knows the new host.
+    cluster.lab.power_off("worker-3")
+    is_lost = ("wait", "node/worker-3", "--for=condition=Ready=Unknown", "--timeout=5m")
+    with crashing(cluster, API, new, "cp-2"):
+        cluster.ssh("cp-1", *KUBECTL, *is_lost)
+        with without_user_impact(cluster):
+            print(output := pawl(*roll_back, ok=(1,)))  # A skipped node is not a success.
+    assert kubelets(cluster) == dict.fromkeys(kubelets(cluster), old) | {"worker-3": new}
+    assert "kubectl cordon worker-3" in output
+    cluster.lab.power_on("worker-3")
+    wait_until_healthy(cluster.lab)
+    print(pawl(*roll_back))
+    assert_runs(cluster, old)

@@ -137,9 +137,8 @@ class Units:
         if not force and contains_files(
             await self._staged_checksums(host, component, version), expected
         ):
-            seconds = hashing.TIMEOUT_SECONDS
             await self._hosts.guarded(
-                host, epoch, "commit", "", final, stdin=checksums, timeout=seconds
+                host, epoch, "commit", "", final, stdin=checksums, timeout=self._timeouts.stage
             )
             return
         # The epoch makes the path unique to this process, and a retry reuses the same disk space.
@@ -212,8 +211,10 @@ class Units:
     async def _staged_checksums(self, host: str, component: str, version: str) -> FileChecksums:
         """Return the checksums of a version's files under `layout.root` on a host."""
         argv = ["/bin/sh", "-c", hashing.LISTING, "sh", self._directory(component, version)]
+        # All hosts do this at once, for files that left the page cache long ago. Virtual machines
+        # that share their storage can need minutes.
         return hashing.parse_checksums(
-            await self._hosts.query(host, argv, seconds=hashing.TIMEOUT_SECONDS)
+            await self._hosts.query(host, argv, seconds=self._timeouts.stage)
         )
 
     async def _installed_release(self, host: str, component: str) -> tuple[str, FileChecksums]:
