@@ -14,10 +14,11 @@ from pawl.app.execution import (
     execute_run,
     no_stop_listener,
 )
+from pawl.app.observe import RETRY_DELAY_SECONDS
 from pawl.app.operator_commands import approve
 from pawl.app.progress import SILENT, Progress, RunResult
-from pawl.app.rollback_history import read_history
-from pawl.app.rollback_planning import plan_for_target
+from pawl.app.rollback_history import History, read_history
+from pawl.app.rollback_planning import is_readable, plan_for_target
 from pawl.app.rollback_selection import select_rollback
 from pawl.app.selection import new_run_id
 from pawl.core.engine.run_journal import read_run_state
@@ -25,14 +26,19 @@ from pawl.core.model.actions import InstallAddOn, UpgradeAddOns, UpgradeKubeProx
 from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Origin, Plan, Target
+from pawl.core.model.plural import abbreviate
 from pawl.core.model.upgrade_record import Part
 from pawl.core.planning import overview
 from pawl.core.planning.rollback.advice import latest_change
 from pawl.core.planning.rollback.records import records_of
 from pawl.core.planning.rollback.target import RollbackRequest, previous_versions
+from pawl.core.preflight.excluded_workers import workers_of
 
 AUTOMATIC_ROLLBACK_ACTOR = "policy.metric_checks.on_fail"
 """The name recorded as the approver of an automatic rollback."""
+NOT_READY_SECONDS = 90.0
+"""Longer than a controller manager needs to become the leader (15 s) and to mark a silent node as
+NotReady (--node-monitor-grace-period, 50 s)."""
 
 
 async def run_rollback(
@@ -92,7 +98,7 @@ async def continue_after_repair(
     request = RollbackRequest.for_target(target)
     repeat = f"To continue the rollback:\n    {request.command} --yes"
     progress.on_message(f"Planning the rest. If pawl stops now, run `{request.command} --yes`.")
-    history = await read_history(cluster)
+    history = await _history_after_repair(cluster, target, progress)
     try:
         if origin.run:
             rest = await plan_for_target(cluster, history.state, target, origin, is_preview=False)
@@ -116,6 +122,24 @@ async def continue_after_repair(
         stop_listener=stop_listener,
         probe=probe,
     )
+
+
+async def _history_after_repair(cluster: Cluster, target: Target, progress: Progress) -> History:
+    """Read the cluster once its unreachable workers are NotReady, or have had the time for that.
+
+    A worker that failed during the outage is still Ready, and a rollback skips only NotReady ones.
+    """
+    deadline, reported = cluster.clock.now() + NOT_READY_SECONDS, list[str]()
+    while True:
+        history = await read_history(cluster)
+        names = [w.node for w in workers_of(history.state) if w.problem and not w.is_dead]
+        is_blocked = names and not is_readable(cluster, history.state, target)
+        if not is_blocked or cluster.clock.now() >= deadline:
+            return history
+        if names != reported:
+            progress.on_message(f"waiting: node {abbreviate(names)} is Ready, but SSH fails.")
+            reported = names
+        await cluster.clock.sleep(RETRY_DELAY_SECONDS)
 
 
 async def roll_back_if_checks_failed(

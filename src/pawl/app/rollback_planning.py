@@ -110,6 +110,12 @@ def _skipped_workers(cluster: Cluster, state: ClusterState, target: Target) -> E
     return exclude(state, target, cluster.config.policy.limits, busy=repairable)
 
 
+def is_readable(cluster: Cluster, state: ClusterState, target: Target) -> bool:
+    """Return whether pawl can read everything that it needs for a rollback without a repair."""
+    state = _skipped_workers(cluster, state, target).apply(state)
+    return not interrupted.unexplained(state, target)
+
+
 def _require_readable(state: ClusterState, target: Target) -> None:
     """Raise `Refused` if anything is unreadable, other than what an interrupted run has stopped."""
     if unavailable := interrupted.unexplained(state, target):

@@ -13,7 +13,7 @@ from pawl.app.cluster import Cluster
 from pawl.app.releases import known_releases
 from pawl.app.report import recent_runs
 from pawl.app.rollback_history import History, journal_run, read_history
-from pawl.app.rollback_planning import plan_for_target
+from pawl.app.rollback_planning import is_readable, plan_for_target
 from pawl.app.rollback_restore import (
     Restore,
     must_revert_first,
@@ -34,13 +34,14 @@ from pawl.core.planning import early_emulation
 from pawl.core.planning.downgrade import reverts_finalization
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.node_selection import validate_selected_nodes
+from pawl.core.planning.rollback import manual_repair
 from pawl.core.planning.rollback.caveats import unknown_history
 from pawl.core.planning.rollback.paths import describe_failed_rehearsal
 from pawl.core.planning.rollback.target import RollbackRequest, choose_target, previous_etcd
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.ports.lock import check_free
 from pawl.core.preflight import canary, etcd
-from pawl.core.preflight.down_components import with_unlisted_members
+from pawl.core.preflight.down_components import has_outage, with_unlisted_members
 from pawl.core.preflight.excluded_workers import workers_of
 from pawl.core.preflight.rollback_limits import api_server_versions, downgrade_blocker
 from pawl.core.preflight.versions import version_of
@@ -197,11 +198,15 @@ def _history_warnings(
 
 
 def _require_reached(selection: RollbackSelection) -> None:
-    """Raise `Refused` if there is no plan only because pawl has no target or skips a node."""
+    """Raise `Refused` if there is no plan only because pawl has no target, cannot repair a
+    component, or skips a node."""
     target, state = selection.target, selection.state
     if not (selection.run or target.kubernetes or target.etcd):
         reason = "PAWL-P008 pawl has no record of a previous version. Pass --to or --etcd."
         raise Refused([reason])
+    if (target.includes("control-plane") or target.includes("controllers")) and has_outage(state):
+        reason = "PAWL-P008 There is nothing to roll back, but the control plane is not healthy."
+        raise Refused([reason, *manual_repair.instructions(state, target)])
     if not (target.kubernetes and target.includes("nodes")):
         return
     unavailable = {worker.node for worker in workers_of(state) if worker.problem}
@@ -316,11 +321,13 @@ async def _alternatives(
         if all(Minor.parse(v) != minor for record in reverted for v in record.kubelets):
             kubelets = set()  # Do not suggest a version that the nodes may never have run.
     if is_whole and any(map(target.reverts_node, kubelets)):
-        if early_emulation.is_available(state, target):
+        emulation = replace(target, only=("control-plane",), emulate=True, etcd="")
+        if early_emulation.is_available(state, target) and is_readable(cluster, state, emulation):
             purpose = early_emulation.PURPOSE
             found.append(Alternative(purpose, replace(request, emulate=True, etcd="")))
-        nodes = replace(request, only=("nodes",), etcd="")
-        found.append(Alternative("To roll back only the nodes", nodes))
+        if is_readable(cluster, state, replace(target, only=("nodes",), etcd="")):
+            nodes = replace(request, only=("nodes",), etcd="")
+            found.append(Alternative("To roll back only the nodes", nodes))
     older = previous_etcd(reverted, state, may_downgrade=True)
     minors = [Version.parse(m.version).minor_line for m in state.members if m.version]
     keeps_etcd = is_whole and older and minors and not (target.etcd or request.etcd)

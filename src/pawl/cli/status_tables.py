@@ -81,6 +81,8 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
     if early := skew.nodes_ahead_of_emulation(state):
         problem_text = "newer than the emulated version, which the version skew policy forbids"
         yield f"node {abbreviate(early)}", f"{problem_text}. {next_steps(state)}"
+    else:
+        yield from (("version skew", text) for text in skew.skew_violations(state, grouped=True))
     for n in state.nodes:
         if not n.ready:
             yield f"node {n.name}", "not Ready"

@@ -284,6 +284,7 @@ class SimLease(SimPort):
 
     async def write(self, wanted: LeaseRecord, over: LeaseRecord | None) -> LeaseRecord | None:
         world = await self._call_api(hangs=True)
+        world.admit("leases")
         if "NOSPACE" in world.etcd.alarms:
             raise Temporary("the API refused the lease: etcd has no space left.", 1.0)
         if world.lease != over:

@@ -128,6 +128,8 @@ class World:
     silent: set[str] = field(default_factory=set)
     """The data sources for which the simulator makes reads fail: "nodes", "machines", "load
     balancer", "watches" or "etcd member list"."""
+    rejected_writes: set[str] = field(default_factory=set)
+    """The resources that a webhook without a backend matches: "configmaps" or "leases"."""
     installing: dict[str, str] = field(default_factory=dict)
     """The process that holds the package manager's lock, by host."""
     failing_hooks: set[str] = field(default_factory=set)
@@ -354,6 +356,11 @@ class World:
     def _came_up(self, host: SimHost, component: str) -> None:
         if self.runs(host.name, component) and component in ("kubelet", "kube-proxy"):
             self.pods.register(host, component)
+        for name in host.pods if component == "kubelet" and self.runs(host.name, component) else ():
+            unit = host.units[name]
+            if unit.state == "starting" and unit.since < host.booted:  # No kubelet has started it.
+                unit.state = "down"
+                self.start(host, name)
 
     def stop(self, host: SimHost, component: str) -> bool:
         self.pods.record_heartbeat(host.name)
@@ -445,8 +452,14 @@ class World:
         host.boot_id = f"boot-{self.now:.3f}"
         host.booted = self.now
         host.stopped = {c: record for c, record in host.stopped.items() if c in host.pods}
+        has_kubelet = not self._is_in(
+            self.crashing, host, "kubelet", host.current.get("kubelet", "")
+        )
         for component in [c for c in host.current if c not in host.stopped]:
-            self.start(host, component)
+            if has_kubelet or component not in host.pods:
+                self.start(host, component)
+            else:
+                host.units[component].state, host.units[component].restarts = "starting", 0
         if not host.stopped:
             host.previous_kubelet = ""
         watchdog.renew(self, host)
@@ -488,6 +501,11 @@ class World:
             if self.api_ready(host) and not out:
                 return
         raise Unreachable("the API does not answer through the load balancer.")
+
+    def admit(self, resource: str) -> None:
+        """Raise `Unreachable`, as pawl's client does for HTTP 500, if a webhook fails a write."""
+        if resource in self.rejected_writes:
+            raise Unreachable("Internal error occurred: failed calling webhook")
 
     # -- invariants --------------------------------------------------------------------------------
 

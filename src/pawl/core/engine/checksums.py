@@ -244,8 +244,8 @@ def _current_releases(
     All etcd members are included if the plan takes a snapshot,
     because any member may verify it.
     """
-    if plan.is_repair:
-        installs = ()  # A repair never reinstalls the version that failed.
+    if plan.is_repair:  # Only the ordinary step for a kubelet stages the version that failed.
+        installs = [each for each in installs if each.component == "kubelet"]
     components = {(p.host, p.component) for p in installs} | _pods_stopped_with_kubelets(
         plan, state
     )

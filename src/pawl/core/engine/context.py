@@ -324,9 +324,13 @@ class Context:
         """Return a sentence that describes how to roll back the upgrade from its current state."""
         return advice.rollback_advice(self.plan, self._record.view(), self.state)
 
+    def control_plane_crash(self) -> str | None:
+        """Describe a component that crashes on all of its hosts, from the control loop's polls."""
+        return down_components.describe_crash_loop(self._cluster.state, everywhere=True)
+
     def waiting(self, why: str) -> None:
         """Report why this step is waiting, and any outage that keeps the wait from ending."""
-        cause = down_components.describe_crash_loop(self._cluster.state, everywhere=True)
+        cause = self.control_plane_crash()
         if cause and not self.step.action.on_control_plane:
             why = f"{why.removesuffix('.')}. Likely cause: {cause}"
         self._record.waiting(self.step.id, why)

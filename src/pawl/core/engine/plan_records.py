@@ -71,7 +71,11 @@ async def write_to_api(
             return await ports.kube.write_record(name, data)
         except PawlError as error:
             if not attempts_left and required:
-                raise Unreachable(f"Cannot record the plan in the cluster: {error}") from error
+                raise Unreachable(
+                    f"Cannot record the plan in the ConfigMap kube-system/{name}: "
+                    f"{str(error).rstrip('.')}. If an admission webhook rejects the write, exempt "
+                    "kube-system from that webhook. Then repeat this command."
+                ) from error
         await ports.clock.sleep(1.0)
 
 

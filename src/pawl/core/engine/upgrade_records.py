@@ -77,7 +77,8 @@ async def record_rollback(ports: ClusterPorts, plan: Plan, state: ClusterState) 
     fails, because only this record prevents a rollback by a second minor version."""
     data, target = {_ROLLED_BACK: plan.digest}, plan.target
     if plan.origin and plan.origin.from_minor:
-        await write_to_api(ports, _name(plan.origin.from_minor), data)
+        # Emulation keeps the new binary, and may be the fix for a webhook that fails this write.
+        await write_to_api(ports, _name(plan.origin.from_minor), data, required=not target.emulate)
     elif plan.origin and target.kubernetes and target.includes("control-plane"):
         minor = Minor.parse(target.kubernetes)
         # A canary has also stored new data. It may be what fails this write, so continue anyway.

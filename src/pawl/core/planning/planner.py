@@ -318,6 +318,8 @@ def plan_repair(
             repair.add_staging(draft, action)
     elif repairs := repair.find_repairs(state, target):
         repair.add_repairs(draft, repairs)
+    elif kubelets := repair.find_kubelet_repairs(state, target):
+        repair.add_kubelet_repairs(draft, kubelets)
     else:
         repair.add_machine_repairs(draft)
     if not draft.steps:

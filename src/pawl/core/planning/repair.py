@@ -12,10 +12,16 @@ from collections.abc import Sequence
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from pawl.core.model.actions import RepairComponent, RepairMachine, ReplaceMachine, StageBinaries
+from pawl.core.model.actions import (
+    RepairComponent,
+    RepairMachine,
+    ReplaceMachine,
+    StageBinaries,
+    UpgradeNode,
+)
 from pawl.core.model.actions.action import Action
 from pawl.core.model.conditions import Holds
-from pawl.core.model.facts import flags, machines
+from pawl.core.model.facts import flags, machines, stacked
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.findings import Finding, Subject, finding
@@ -46,7 +52,7 @@ def find_repairs(state: ClusterState, target: Target) -> list[RepairComponent]:
         it = state.installed(host, name)
         if not (it.stopped_by_pawl or down.is_down(state, host, name)):
             continue
-        can_start = it.selected_version and (not it.pod or state.installed(host, "kubelet").up)
+        can_start = it.selected_version and (not it.pod or down.has_kubelet(state, host))
         if not can_start or down.lacks_dependency(projected, host, name):
             continue
         is_consequence = down.lacks_dependency(state, host, name)
@@ -108,6 +114,37 @@ def etcd_data_blocker(state: ClusterState, source: str, target: str) -> str | No
         if is_stable and minor_of(it.running_version) == minor:
             return None
     return f"the cluster version is unknown, so etcd {target} may be unable to read the data."
+
+
+def find_kubelet_repairs(state: ClusterState, target: Target) -> list[UpgradeNode]:
+    """Return the rollback of each crashing kubelet whose static pods are down, as after a reboot.
+
+    Unlike the other repairs, it needs the API, because it updates the Node and waits for it.
+    """
+    if not (target.previous and target.kubernetes and target.includes("nodes")):
+        return []
+    release, repairs = Version.parse(target.kubernetes), []
+    for host in down.hosts_of(state, API_SERVER):
+        node, source = state.node_on(host), state.installed(host, "kubelet").selected_version
+        if not (node and source and target.selects_node(node, state)):
+            continue
+        current = Version.parse(source)
+        can_revert = release < current and current.minor_line <= release.minor_line + 1
+        if can_revert and down.has_crashed_kubelet(state, host) and down.lacks_kubelet(state, host):
+            pods = stacked.static_pods_of(host, state)
+            repairs.append(
+                UpgradeNode(node=node.name, source=source, target=str(release), restarts=pods)
+            )
+    return repairs
+
+
+def add_kubelet_repairs(draft: Draft, repairs: Sequence[UpgradeNode]) -> None:
+    """Add the steps for the result of `find_kubelet_repairs`."""
+    for action in repairs:
+        host = action.on(draft.state)
+        add_staging(draft, StageBinaries(host=host, component="kubelet", version=action.target))
+        why = f"Starts kubelet {action.target} without a drain, so that the static pods can start."
+        draft.add(f"{REPAIR_PREFIX}kubelet/{host}", action, phase="control-plane", why=why)
 
 
 def add_machine_repairs(draft: Draft) -> None:
@@ -296,7 +333,8 @@ def repair_blockers(state: ClusterState, plan: Plan) -> list[Finding]:
 
 def can_repair(state: ClusterState, target: Target) -> bool:
     """Return whether a complete rollback to the target's versions would begin with a repair."""
-    if find_repairs(state, replace(target, only=(), emulate=UNSET)):
+    whole = replace(target, only=(), emulate=UNSET)
+    if find_repairs(state, whole) or find_kubelet_repairs(state, whole):
         return True
     if not target.kubernetes:
         return False

@@ -63,11 +63,30 @@ def is_down(state: ClusterState, host: str, component: str) -> bool:
     return _fails_health_check(state, host)
 
 
+def _kubelet_keeps_exiting(state: ClusterState, host: str) -> bool:
+    it = state.installed(host, "kubelet")
+    is_stable = it.state == "up" and state.taken_at - it.since >= STARTUP_SECONDS
+    return it.restarts >= CRASHES and not is_stable
+
+
 def has_crashed_kubelet(state: ClusterState, host: str) -> bool:
     """Return whether a node is NotReady, and its kubelet keeps exiting. It then stops no pod."""
-    it, node = state.installed(host, "kubelet"), state.node_on(host)
-    is_stable = it.state == "up" and state.taken_at - it.since >= STARTUP_SECONDS
-    return node is not None and not node.ready and it.restarts >= CRASHES and not is_stable
+    node = state.node_on(host)
+    return node is not None and not node.ready and _kubelet_keeps_exiting(state, host)
+
+
+def has_kubelet(state: ClusterState, host: str) -> bool:
+    """Return whether the host's kubelet can start and stop static pods.
+
+    systemd restarts kubeadm's kubelet forever, so a crashing one is "starting" and never "failed".
+    """
+    return state.installed(host, "kubelet").up and not _kubelet_keeps_exiting(state, host)
+
+
+def lacks_kubelet(state: ClusterState, host: str) -> bool:
+    """Return whether a static pod on the host is not running, and no kubelet can start it."""
+    pods = (state.installed(host, name) for name in COMPONENTS)
+    return any(it.pod and it.state != "up" for it in pods) and not has_kubelet(state, host)
 
 
 def is_machine_down(state: ClusterState, host: str) -> bool:

@@ -124,6 +124,12 @@ def exclude(
     if target.previous and not state.groups:  # Nor can pawl reach a host that pawl.yaml omits.
         unreachable |= {w.host for w in workers if state.host(w.host) is None}
     lost = [w for w in idle if w.is_dead and w.host in unreachable and w.node not in changed]
+    # A running worker matters only if the rollback changes it, or the API servers' binary.
+    if target.emulate or not target.includes("control-plane"):
+        for worker in (w for w in idle if w.problem and w.host in unreachable and not w.is_dead):
+            node = state.node(worker.node)
+            if not (node and target.includes("nodes") and target.selects_node(node, state)):
+                lost.append(worker)
     idle = [w for w in idle if w not in lost]
     down = [w for w in idle if w.problem and w.node not in unplanned]
     others = [w for w in idle if w.node in unplanned and _is_within_skew(w, target)]

@@ -45,8 +45,9 @@ async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
     state = await ctx.observe(parts=etcd_health.ETCD)
     host = _source(state, action.host)
     cluster = ctx.ports.config.cluster
-    # A repair cannot wait for the Lease, and a snapshot only reads.
-    async with ctx.effect("snapshot", host, on_host=ctx.plan.is_repair):
+    # A snapshot only reads, and a repair or an emulation may be what makes the Lease writable.
+    needs_lease = not (ctx.plan.is_repair or ctx.plan.target.emulate)
+    async with ctx.effect("snapshot", host, on_host=not needs_lease):
         snapshot = await ctx.ports.etcd.snapshot(host, directory, cluster)
     version = version_of("etcd", member, state) if (member := state.member(host)) else None
     if (source := state.host(host)) and not source.ssh:

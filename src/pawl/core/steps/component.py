@@ -383,7 +383,9 @@ async def stop(
     else:
         release = restart
     redundancy = stop_conditions(ctx, host, {component, *affected}, has_failed=has_failed)
-    timed_by = host if redundancy and not (has_failed or ctx.plan.is_repair) else ""
+    # The repair of a kubelet can restart static pods that still serve.
+    is_down = has_failed or (ctx.plan.is_repair and component != "kubelet")
+    timed_by = host if redundancy and not is_down else ""
 
     async def check_and_stop() -> None:
         async with gate.destructive(

@@ -27,6 +27,7 @@ from pawl.core.model.actions import (
     UntaintNodes,
     UpgradeNode,
 )
+from pawl.core.model.actions.action import is_unread
 from pawl.core.model.actions.maintenance import BOOT_ID
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import markers
@@ -34,8 +35,8 @@ from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.plural import counted
 from pawl.core.model.version import Minor, Version
 from pawl.core.model.version_table import KUBEADM_INSTANCE_CONFIG_SINCE
-from pawl.core.preflight.down_components import has_crashed_kubelet
-from pawl.core.steps import component, hooks, host_restart, startup, static_pods
+from pawl.core.preflight.down_components import STARTUP_SECONDS, has_crashed_kubelet
+from pawl.core.steps import component, hooks, host_restart, startup, startup_failure, static_pods
 from pawl.core.steps.applications import wait_for_applications
 from pawl.core.steps.cordons import (
     NodeQuarantined,
@@ -65,6 +66,17 @@ def node_unready_reason(name: str, version: str, state: ClusterState) -> str | N
     return None if node.ready else f"node {name} is not Ready yet."
 
 
+def _registration_blocker(
+    action: UpgradeNode, ctx: Context, began: float, state: ClusterState
+) -> str | None:
+    """Return why the node is not Ready at its target version. Raise `StepFailed` if the API stays
+    down in a crash loop, because the kubelet is not at fault, and waiting delays the repair."""
+    is_lasting = is_unread(state, "nodes") and ctx.now() - began >= STARTUP_SECONDS
+    if is_lasting and not action.restarts and (cause := ctx.control_plane_crash()):
+        raise StepFailed(f"node {action.node} cannot report its status, because {cause}")
+    return node_unready_reason(action.node, action.target, state)
+
+
 @performs(UpgradeNode)
 async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
     """Drain a node, upgrade its kubelet and uncordon it."""
@@ -80,7 +92,8 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
     )
 
     is_untouched = before.up and before.selected_version != action.target
-    if before.selected_version != action.target and has_crashed_kubelet(ctx.state, host):
+    has_crashed = before.selected_version != action.target and has_crashed_kubelet(ctx.state, host)
+    if has_crashed:
         # No pod can terminate, so there is no drain. The next kubelet restarts the static pods.
         await kubelet.prepare()
         await run_kubeadm(ctx, host, action)
@@ -109,8 +122,11 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
     try:
         await kubelet.start()
         await static_pods.start_pods(ctx, host, pods)
-        await kubelet.wait_until(partial(node_unready_reason, name, action.target))
+        await kubelet.wait_until(partial(_registration_blocker, action, ctx, ctx.now()))
     except WaitTimeout as cause:
+        if has_crashed:  # The previous kubelet would only crash again.
+            failure = await startup_failure.diagnose(ctx, host, "kubelet", str(cause), cause)
+            raise StepFailed(failure.message()) from cause
         async with kubelet.rollback(cause) as version:
             await kubelet.restart_previous()
             await static_pods.start_pods(ctx, host, pods)

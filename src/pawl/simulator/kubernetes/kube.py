@@ -71,7 +71,9 @@ class SimKube(SimPort):
         return (await self._call_api()).pods.replica_status(workload)
 
     async def write_record(self, name: str, data: dict[str, str]) -> None:
-        (await self._call_api()).records.setdefault(name, {}).update(data)
+        world = await self._call_api()
+        world.admit("configmaps")
+        world.records.setdefault(name, {}).update(data)
 
     async def read_record(self, name: str) -> dict[str, str]:
         return (await self._call_api()).records.get(name, {})

@@ -26,16 +26,29 @@ def instructions(state: ClusterState, target: Target) -> Iterator[str]:
         if host.ssh_failed and {"etcd", "control-plane"} & set(host.roles):
             yield _lost_host(host, state)
         elif host.ssh_failed and host.roles == ("worker",) and state.node_on(host.name):
-            yield f"Restore SSH access to {host.name}, or power it off so that pawl skips it."
+            yield (
+                f"Restore SSH access to {host.name}, or power it off. pawl skips it once its node "
+                "is NotReady."
+            )
+    stalled = [host.name for host in state.hosts if down.lacks_kubelet(state, host.name)]
+    if stalled:
+        kubelet = state.installed(stalled[0], "kubelet")
+        yield (
+            f"The kubelet is down on {abbreviate(stalled)}, so the static pods there cannot start. "
+            f"Check {kubelet.log_hint}. If kubelet {kubelet.selected_version} is the cause, "
+            "install the previous version manually. Start the kubelet, and repeat this command."
+        )
     for name in down.COMPONENTS:
         hosts = [h for h in down.hosts_of(state, name) if not down.lacks_dependency(state, h, name)]
+        hosts = [h for h in hosts if h not in stalled]
         if broken := [host for host in hosts if down.is_down(state, host, name)]:
             it = state.installed(broken[0], name)
-            fix = "pawl upgrade --etcd VERSION" if name == "etcd" else "pawl upgrade --to VERSION"
+            option = "--etcd VERSION" if name == "etcd" else "--to VERSION"
             yield (
                 f"{name} {it.version} is down on {abbreviate(broken)}, and this rollback has no "
                 f"other version that can start there. Check {it.log_hint} and fix the cause. If a "
-                f"later patch release fixes it, run `{fix}`."
+                f"later patch release fixes it, run `pawl upgrade {option}`. If an earlier one "
+                f"works, run `pawl rollback {option}`."
             )
     for group in (g for g in state.groups if g.role != "worker"):
         name = "etcd" if group.role == "etcd" else down.API_SERVER

@@ -168,11 +168,29 @@ def _before_unrecorded_upgrade(history: Sequence[UpgradeRecord], state: ClusterS
         return ""
     newest = max(servers)
     latest = [record for record in history if record.run == history[0].run]
-    if any(not r.minor or Minor.parse(r.minor) >= newest.minor_line for r in latest):
+    # A repair reverts the API servers first, so newer nodes mean that its rollback is unfinished.
+    upgraded = max([newest.minor_line, *(Minor.parse(n.kubelet) for n in state.nodes if n.kubelet)])
+    if any(not r.minor or Minor.parse(r.minor) >= upgraded for r in latest):
         changes = _control_plane_changes(latest)
         known = [Version.parse(v) for c in changes for v in (c.previous, c.installed)]
         return changes[0].installed if known and min(servers) > max(known) else ""
-    return str(min(servers) if min(servers) < newest else newest.minor_line + -1)
+    if min(servers) < newest or upgraded > newest.minor_line:
+        return str(min(servers))
+    if not any(server.ready for server in state.api_servers):
+        # The records are unreadable, but an upgrade leaves the previous release on the hosts.
+        for version in map(Version.parse, _staged_releases("kube-apiserver", state)):
+            if version < newest and version.minor_line == newest.minor_line:
+                return str(version)
+    return str(newest.minor_line + -1)
+
+
+def _staged_releases(component: str, state: ClusterState) -> list[str]:
+    """Return the releases that are staged on each host other than a worker, newest first."""
+    found: list[str] = []
+    for host in (h for h in state.hosts if h.roles != ("worker",)):
+        staged = (v for v, files in host.component(component).staged.items() if files)
+        found += sorted(filter(None, map(release_prefix, staged)), key=Version.parse)[::-1]
+    return found
 
 
 def _require_one_release(
@@ -217,9 +235,7 @@ def _resolve(
     for record in history:
         candidates += [record.kubernetes.previous] if record.kubernetes else []
         candidates += record.etcd
-    for host in (h for h in state.hosts if h.roles != ("worker",)):  # The API may be down.
-        staged = (v for v, files in host.component(component).staged.items() if files)
-        candidates += sorted(filter(None, map(release_prefix, staged)), key=Version.parse)[::-1]
+    candidates += _staged_releases(component, state)  # The API may be down.
     candidates += chain.from_iterable(map(reversed, versions.values()))
     for version in (*map(Version.parse, candidates), *newest.values()):
         if version.minor_line == minor:
