@@ -22,6 +22,7 @@ import anyio
 
 from pawl.core.adapters.call_log import log_exit
 from pawl.core.adapters.process_groups import POLL_SECONDS, terminate_group
+from pawl.core.kubeconfig.private_files import inherited_descriptors
 from pawl.core.model.environment import without_sudo_password
 
 GRACE_SECONDS = 10.0
@@ -136,6 +137,7 @@ def _start(
         stdout=log,
         stderr=log,
         start_new_session=True,
+        pass_fds=inherited_descriptors(),
     )
 
 

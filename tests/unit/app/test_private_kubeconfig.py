@@ -5,26 +5,40 @@ from __future__ import annotations
 import base64
 import json
 import os
+import signal
 import stat
-from contextlib import AsyncExitStack, suppress
+import subprocess
+import sys
+import time
+from contextlib import AsyncExitStack, closing, suppress
 from pathlib import Path
 from typing import Any
 
+import httpx2
 import msgspec
 import pytest
 
 from pawl.app.session.complete import Session
+from pawl.core.adapters.kube import KubeClient
+from pawl.core.adapters.kube.child_kubeconfig import ChildKubeconfig
 from pawl.core.kubeconfig.context import current_context
 from pawl.core.kubeconfig.login import Login
 from pawl.core.kubeconfig.pinned import PinnedKubeconfig
+from pawl.core.model.environment import NO_CLUSTER, for_cluster
 from pawl.core.model.errors import PawlError
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.hooks import HookConfig
+from support.fake_api_server import fake_api
+from support.paths import ROOT
 
 pytestmark = pytest.mark.anyio
 NAMES = ("staging", "prod")
 ENDPOINT = "https://127.0.0.1:9"
+OVERRIDES = (
+    "HELM_KUBEAPISERVER", "KUBE_CONFIG_PATH", "KUBE_CONFIG_PATHS", "KUBE_CTX", "KUBE_HOST",
+    "KUBE_TOKEN", "KUBERNETES_SERVICE_HOST",
+)  # fmt: skip
 
 
 def use_context(directory: Path, name: str, **user: Any) -> Path:
@@ -65,7 +79,8 @@ async def test_child_process_sees_only_the_sessions_cluster(
     script.write_text(f'#!/bin/sh\ncd {tmp_path}; env >variables; cp -p "$KUBECONFIG" seen')
     script.chmod(0o700)
     monkeypatch.setenv("KUBECONFIG", str(source))
-    monkeypatch.setenv("HELM_KUBEAPISERVER", "https://prod")
+    for name in OVERRIDES:
+        monkeypatch.setenv(name, "another-cluster")
     commands = {name: [str(script)] for name in ("list", "retire")}
     settings = {
         "cluster": "staging",
@@ -85,10 +100,106 @@ async def test_child_process_sees_only_the_sessions_cluster(
     context = current_context(seen)
     assert (context.cluster.server, context.token()) == (ENDPOINT, "staging")
     assert "prod" not in seen.read_text()
-    assert "HELM_KUBEAPISERVER" not in variables
+    assert "another-cluster" not in variables
+    assert f"KUBE_CONFIG_PATH={private}\n" in variables
     assert f"KUBECONFIG={private}\n" in variables
     assert stat.S_IMODE(seen.stat().st_mode) == 0o600
     assert not os.access(private, os.F_OK)
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "context", "expected"),
+    [
+        ("staging", "prod", "staging"),
+        ("closed", "staging", "staging"),
+        ("closed", "prod", "server"),
+        ("prod", "prod", "server"),
+    ],
+)
+async def test_command_gets_an_address_of_the_cluster_at_the_end_of_the_tunnel(
+    endpoint: str, context: str, expected: str, tmp_path: Path
+) -> None:
+    path = "/api/v1/namespaces/kube-system"
+    routes: dict[str, Any] = {
+        f"{prefix}{path}": (200, {"metadata": {"uid": uid}})
+        for prefix, uid in (("/staging", "a"), ("/server", "a"), ("/prod", "b"))
+    }
+
+    def tunnel(*_: object, **__: object) -> httpx2.MockTransport:
+        body = b'{"metadata": {"uid": "a"}}'
+        return httpx2.MockTransport(lambda _: httpx2.Response(200, stream=httpx2.ByteStream(body)))
+
+    async with fake_api(tmp_path, routes) as (api, source):
+        base = f"https://127.0.0.1:{api.port}"
+        urls = {name: f"{base}/{name}" for name in (*NAMES, "server")} | {"closed": ENDPOINT}
+        source.write_text(source.read_text().replace(base, urls[context]))
+        pinned, servers = PinnedKubeconfig(source, urls[endpoint]), [urls["server"]]
+        client = KubeClient(source, urls[endpoint], 60.0, lambda: servers, None, tunnel)
+        kubeconfig = ChildKubeconfig(pinned, lambda: client, "")
+        with closing(pinned):
+            assert read_server(await kubeconfig.for_reachable_server()) == urls[expected]
+            servers.clear()
+            routes.pop(f"/staging{path}")
+            remaining = await kubeconfig.for_reachable_server()
+            if "prod" in (endpoint, context):
+                assert remaining == NO_CLUSTER
+            else:
+                assert read_server(remaining) == urls[endpoint]
+
+
+def read_server(kubeconfig: str) -> str:
+    return current_context(Path(kubeconfig)).cluster.server
+
+
+@pytest.mark.parametrize(
+    ("variables", "kept"),
+    [
+        ({"KUBE_CTX": "staging", "KUBE_VERSION": "1.34.3"}, ()),
+        ({"KUBE_CONFIG_PATH": "/management", "KUBE_CTX": "state"}, ("KUBE_CONFIG_PATH",)),
+        ({"KUBERNETES_SERVICE_HOST": "10.96.0.1"}, ("KUBERNETES_SERVICE_HOST",)),
+    ],
+)
+def test_terraform_keeps_a_connection_that_the_operator_has_named(
+    variables: dict[str, str], kept: tuple[str, ...]
+) -> None:
+    assert for_cluster(variables, "/private", kept) == variables | {"KUBECONFIG": "/private"}
+
+
+KILLED_PROCESS = """
+import os, sys, anyio
+from pathlib import Path
+from pawl.core.adapters.packs import commands
+from pawl.core.kubeconfig.pinned import PinnedKubeconfig
+from pawl.core.model.environment import for_cluster
+from pawl.infra.processes import DetachedRunner
+
+kubeconfig = PinnedKubeconfig(Path("config"), "")
+script = 'kill -9 $PPID; sleep 1; cp "$KUBECONFIG" seen'
+async def main():
+    if sys.argv[1] == "command":
+        await commands.run(["sh", "-c", script], Path(), {}, 600, kubeconfig=kubeconfig)
+    environment = for_cluster(os.environ, os.fspath(kubeconfig))
+    await DetachedRunner(Path("log")).run(["sh", "-c", script], environment)
+anyio.run(main)
+"""
+
+
+@pytest.mark.parametrize("launcher", ["command", "apply"])
+def test_credentials_of_a_killed_process_are_deleted_after_its_last_command(
+    launcher: str, tmp_path: Path
+) -> None:
+    use_context(tmp_path, "staging")
+    (temporary := tmp_path / "tmp").mkdir()
+    environment = os.environ | {"TMPDIR": str(temporary), "PYTHONPATH": str(ROOT / "src")}
+    argv = [sys.executable, "-c", KILLED_PROCESS, launcher]
+    killed = subprocess.run(argv, cwd=tmp_path, env=environment, check=False)
+    assert killed.returncode == -signal.SIGKILL
+    for _ in range(600):
+        if not any(temporary.iterdir()):
+            break
+        time.sleep(0.1)
+    assert not any(temporary.iterdir())
+    assert current_context(tmp_path / "seen").token() == "staging"
 
 
 async def test_child_process_uses_the_oidc_tokens_of_the_original_file(tmp_path: Path) -> None:

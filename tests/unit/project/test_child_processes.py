@@ -19,7 +19,7 @@ LAUNCHER = re.compile(
     r"|pawl\..*\.(commands\.run|processes\.capture|run_logged|start_detached|Foreground)"
     r"|pawl\..*\.(Terraform|RootModule|GroupCommands|LiveAddOns|LiveHooks)"
 )
-PINNED = re.compile(r"child_environment\(\)|for_cluster\(|kubeconfig=(self\._?)?kubeconfig\b")
+PINNED = re.compile(r"child_environment\(|for_cluster\(|kubeconfig=(self\.(_|_child_)?)?kubeconfig\b")
 EXCEPTIONS = {
     "app/discovery/terraform.py": (1, "`pawl init` only reads the module"),
     "app/kubectl.py": (1, "gets an empty kubeconfig"),
@@ -35,6 +35,7 @@ EXCEPTIONS = {
     "core/adapters/hosts/flag_validator.py": (1, "gets a kubeconfig that does not exist"),
     "core/adapters/hosts/routes.py": (1, "ssh -G"),
     "core/kubeconfig/plugin.py": (1, "the credential plugin of the pinned context"),
+    "core/kubeconfig/private_files.py": (1, "deletes a directory"),
     "core/verify/prober/process.py": (1, "implements start_detached"),
     "infra/git.py": (1, "git"),
     "infra/processes.py": (2, "gets the environment of Terraform or GroupCommands"),

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from pawl.app import wiring
 from pawl.app.session import complete
@@ -19,6 +18,7 @@ from pawl.core.adapters.kube import KubeClient
 from pawl.core.adapters.kube.workloads import ApiWorkloads
 from pawl.core.adapters.observer.by_api import state_of
 from pawl.core.kubeconfig.files import extract_context, kubeconfig_files
+from pawl.core.kubeconfig.private_files import private_directory
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.host_config import HostUse
@@ -81,7 +81,7 @@ async def open_cluster(
     async with AsyncExitStack() as stack:
         if context:
             extracted = extract_context(kubeconfig_files(kubeconfig), context)
-            kubeconfig = Path(stack.enter_context(TemporaryDirectory(prefix="pawl-")), "kubeconfig")
+            kubeconfig = stack.enter_context(private_directory("kubeconfig")) / "kubeconfig"
             write_atomic(kubeconfig, extracted)
         if kubeconfig is not None:
             yield await stack.enter_async_context(open_kubeconfig(kubeconfig, context))

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from pawl.app.discovery.without_ssh import ApiDraft
 from pawl.core.adapters.config.semantics import resolve_path
+from pawl.core.kubeconfig.private_files import deleted_if_killed
 from pawl.core.model.settings.terraform import TerraformConfig
 from pawl.core.model.text import single_line
 from pawl.infra.terraform.discovery import Choose, GroupFinder, Member, container_errors
@@ -47,10 +48,11 @@ async def with_terraform_groups(
     )
     work_dir = Path(tempfile.mkdtemp(prefix="pawl-init-"))
     terraform = Terraform(module, work_dir)
-    if draft.methods.replacement_blocker:  # The state is enough to explain the refusal.
-        plan = parse_state(await terraform.pull_state())
-    else:
-        plan = await terraform.plan(save=False)
+    with deleted_if_killed(work_dir):  # A plan file contains the state's secrets.
+        if draft.methods.replacement_blocker:  # The state is enough to explain the refusal.
+            plan = parse_state(await terraform.pull_state())
+        else:
+            plan = await terraform.plan(save=False)
     shutil.rmtree(work_dir)  # After an error, it has Terraform's output.
     methods = replace(draft.methods, host_errors=container_errors(plan))
     if methods.replacement_blocker:

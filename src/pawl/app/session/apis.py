@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import AbstractContextManager
 from functools import cached_property, partial
+from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -109,6 +110,16 @@ class ApiSession(HostSession):
         return client
 
     @cached_property
+    def _child_kubeconfig(self) -> PathLike[str]:
+        """Return `kubeconfig` with the failover to the individual API servers."""
+        from pawl.core.adapters.kube.child_kubeconfig import ChildKubeconfig
+
+        if self.config.simulator:
+            return self.kubeconfig
+        name = self.config.api.tls_server_name
+        return ChildKubeconfig(self._pinned_kubeconfig, lambda: self.kube_client, name)
+
+    @cached_property
     def kube(self) -> Kube:
         from pawl.core.adapters.kube import ApiKube
 
@@ -121,7 +132,7 @@ class ApiSession(HostSession):
         return LiveAddOns(
             self.kube_client,
             directory=self.path.resolve().parent,
-            kubeconfig=self.kubeconfig,
+            kubeconfig=self._child_kubeconfig,
             log=self.state_dir / "add-on.log",
             configured=self.config.add_ons,
         )
@@ -139,7 +150,7 @@ class ApiSession(HostSession):
         return LiveHooks(
             self.hosts,
             directory=self.path.resolve().parent,
-            kubeconfig=self.kubeconfig,
+            kubeconfig=self._child_kubeconfig,
             state=self.state_dir,
         )
 
@@ -191,4 +202,4 @@ class ApiSession(HostSession):
     def load_pack_runner(self, path: Path) -> PackRunner:
         from pawl.app.factories.packs import pack_runner
 
-        return pack_runner(path, self.config, lambda: self.kube_client, self.kubeconfig)
+        return pack_runner(path, self.config, lambda: self.kube_client, self._child_kubeconfig)

@@ -45,7 +45,7 @@ class HostSession(LocalSession):
 
         roots = dict.fromkeys(g.terraform.root for g in self.config.groups if g.terraform)
         return [
-            RootModule(root, self.config, self.state_dir, self.child_environment())
+            RootModule(root, self.config, self.state_dir, self.child_environment(root.environment))
             for root in roots
         ]
 
@@ -64,7 +64,7 @@ class HostSession(LocalSession):
         modules = (self.config.gitops.terraform, *(g.terraform for g in self.config.groups))
         if (config := next(filter(None, modules), None)) is None:
             return None
-        terraform = Terraform(config, self.state_dir / "terraform", self.child_environment())
+        terraform = Terraform(config, self.state_dir / "terraform", self.child_environment(config.environment))
         self._stack.callback(terraform.discard)
         return terraform
 

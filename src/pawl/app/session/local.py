@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Collection
 from contextlib import AbstractContextManager, AsyncExitStack
 from functools import cached_property
 from pathlib import Path
@@ -56,8 +57,7 @@ class LocalSession:
     def _pinned_kubeconfig(self) -> PinnedKubeconfig:
         from pawl.core.kubeconfig.pinned import PinnedKubeconfig
 
-        endpoint = "" if self.config.uses_ssh_tunnel else self.config.api.endpoint
-        pinned = PinnedKubeconfig(Path(self.config.api.kubeconfig), endpoint)
+        pinned = PinnedKubeconfig(Path(self.config.api.kubeconfig), self.config.api.endpoint)
         self._stack.callback(pinned.close)
         return pinned
 
@@ -66,9 +66,10 @@ class LocalSession:
         """Return the kubeconfig of all child processes, which contains only this cluster."""
         return Path(NO_CLUSTER) if self.config.simulator else self._pinned_kubeconfig
 
-    def child_environment(self) -> dict[str, str]:
-        """Return the environment variables for a child process, including `kubeconfig`."""
-        return for_cluster(os.environ, os.fspath(self.kubeconfig))
+    def child_environment(self, kept: Collection[str] = ()) -> dict[str, str]:
+        """Return the environment variables for a child process, including `kubeconfig`. The
+        variables in `kept` may select another cluster."""
+        return for_cluster(os.environ, os.fspath(self.kubeconfig), kept)
 
     @cached_property
     def clock(self) -> Clock:

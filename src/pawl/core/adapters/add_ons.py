@@ -9,7 +9,6 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from os import PathLike
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
 import msgspec
@@ -29,6 +28,7 @@ from pawl.core.adapters.kube.pods import workload_of
 from pawl.core.adapters.kube.reader import WORKLOAD_KINDS
 from pawl.core.adapters.kube.rollouts import as_add_on
 from pawl.core.adapters.packs import commands
+from pawl.core.kubeconfig.private_files import private_directory
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.facts.charts import ChartPreview, PlannedChart
@@ -230,8 +230,8 @@ class LiveAddOns:
             raise StepFailed(f"Helm release {add_on.release} does not exist.")
         deployed = await helm.fetch(self._client, helm.deployed_revision(revisions))
         values, run = decode_json(bytes(deployed.values)), partial(self._execute, add_on)
-        with TemporaryDirectory(prefix="pawl-helm-") as directory:
-            yield HelmCli(add_on, values, Path(directory), run), deployed
+        with private_directory("helm") as directory:
+            yield HelmCli(add_on, values, directory, run), deployed
 
     async def _execute(self, add_on: AddOnConfig, argv: Sequence[str]) -> CommandResult:
         result = await commands.run(

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import copy
 import os
-import shutil
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import cached_property
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +17,8 @@ import yaml
 
 from pawl.core.kubeconfig.context import Context, parse_context
 from pawl.core.kubeconfig.files import merge_context
-from pawl.core.kubeconfig.proxies import environment_proxy
+from pawl.core.kubeconfig.private_files import private_directory
+from pawl.core.model.environment import IN_CLUSTER
 
 OIDC_PLUGIN_API = "client.authentication.k8s.io/v1beta1"
 
@@ -30,13 +31,13 @@ class PinnedKubeconfig:
 
     Args:
         source: The operator's kubeconfig.
-        endpoint: The URL at which pawl identifies the cluster, or "" if child processes cannot
-            connect to it.
+        endpoint: The URL at which pawl identifies the cluster, or "" for the context's server.
     """
 
     def __init__(self, source: Path, endpoint: str) -> None:
         self._source, self._endpoint = source, endpoint
-        self._directory = ""
+        self._directory: Path | None = None
+        self._directories = ExitStack()
 
     @cached_property
     def _document(self) -> dict[str, Any]:
@@ -48,46 +49,55 @@ class PinnedKubeconfig:
         return parse_context(self._document, self._source)
 
     def __fspath__(self) -> str:
-        """Write the file again, because a child process can edit it, and return its path."""
-        if not os.path.isdir(self._directory):
-            self._directory = tempfile.mkdtemp(prefix="pawl-kubeconfig-")
-        return self._write(self._directory)
+        # Clusters can share a CA and credentials, so pawl may work with another cluster's context.
+        return self.for_server(self._endpoint)
+
+    def for_server(self, server: str, tls_server_name: str = "") -> str:
+        """Return the path of a private file with this server, or with the context's own for "".
+
+        The file is written again, because a child process can edit it.
+        """
+        if self._directory is None or not self._directory.is_dir():
+            self._directory = self._directories.enter_context(private_directory("kubeconfig"))
+        # A running command reads its file repeatedly, so each server has its own.
+        name = sha256(f"{server} {tls_server_name}".encode()).hexdigest()[:12]
+        return self._write(self._directory / name, server, tls_server_name)
 
     @contextmanager
     def temporary_file(self) -> Iterator[str]:
-        """Yield the path of a separate copy, for a process that reads it only at its start."""
-        with tempfile.TemporaryDirectory(prefix="pawl-kubeconfig-") as directory:
-            yield self._write(directory)
+        """Yield the path of a separate copy for the prober, which reads it only at its start. The
+        copy keeps the context's server, from which the prober derives the same proxy as pawl."""
+        with private_directory("kubeconfig") as directory:
+            yield self._write(directory / "kubeconfig", "", "")
 
     def close(self) -> None:
-        """Delete the private file."""
-        if self._directory:
-            shutil.rmtree(self._directory, ignore_errors=True)
+        """Delete the private files."""
+        self._directories.close()
 
-    def _write(self, directory: str) -> str:
-        path, document = os.path.join(directory, "kubeconfig"), self._child_document()
+    def _write(self, path: Path, server: str, tls_server_name: str) -> str:
+        document = self._child_document(server, tls_server_name)
         with tempfile.NamedTemporaryFile(
-            "w", dir=directory, delete=False, encoding="utf-8"
+            "w", dir=path.parent, delete=False, encoding="utf-8"
         ) as file:
             yaml.safe_dump(document, file, sort_keys=False)
         os.replace(file.name, path)
-        return path
+        return str(path)
 
-    def _child_document(self) -> dict[str, Any]:
-        document, cluster = copy.deepcopy(self._document), self.context.cluster
-        # Clusters can share a CA and credentials, so pawl may work with another cluster's context.
-        # A child process could not bypass $HTTPS_PROXY for the endpoint, as pawl does.
-        if self._endpoint and (
-            self.context.proxy(cluster.server) or not environment_proxy(self._endpoint)
-        ):
-            document["clusters"][0]["cluster"]["server"] = self._endpoint
+    def _child_document(self, server: str, tls_server_name: str) -> dict[str, Any]:
+        document, own = copy.deepcopy(self._document), self.context.cluster.server
+        cluster = document["clusters"][0]["cluster"]
+        cluster["server"] = server or own
+        if tls_server_name:
+            cluster["tls-server-name"] = tls_server_name
         user = document["users"][0]["user"]
         if plugin := user.get("exec"):
             # A plugin can get its token from another context, as it does when pawl runs it.
             files = os.environ.get("KUBECONFIG") or os.path.expanduser("~/.kube/config")
             paths = [os.path.abspath(name) for name in files.split(os.pathsep) if name]
-            original = {"name": "KUBECONFIG", "value": os.pathsep.join(paths)}
-            plugin["env"] = [original, *(plugin.get("env") or ())]
+            original = {k: v for k, v in os.environ.items() if k.startswith(IN_CLUSTER)}
+            original["KUBECONFIG"] = os.pathsep.join(paths)
+            variables = [{"name": name, "value": value} for name, value in original.items()]
+            plugin["env"] = [*variables, *(plugin.get("env") or ())]
         if user.pop("auth-provider", None):
             # Helm would save a new refresh token in the copy, and invalidate the operator's token.
             module = "pawl.core.kubeconfig.oidc_plugin"

@@ -145,7 +145,8 @@ class RootModule:
         texts = self._read_variables(values)
         files = sorted(self._file_versions(list(texts)))
         settings = msgspec.to_builtins([self._settings, self.groups])
-        environment = self.reader.environment | {"KUBECONFIG": ""}  # Each process has its own path.
+        private = self.reader.environment.get("KUBECONFIG")  # Each process has its own path.
+        environment = {k: v for k, v in self.reader.environment.items() if v != private}
         return digest([files, sorted(texts.values()), settings, environment])
 
     def version_file(self, group: GroupConfig, version: str) -> Path | None:

@@ -37,6 +37,7 @@ from pawl.core.adapters.documents.values import documents
 from pawl.core.adapters.hosts import flagcheck
 from pawl.core.formats.host_config.documents import FILES
 from pawl.core.formats.host_config.error_location import locate_error
+from pawl.core.kubeconfig.private_files import deleted_if_killed
 from pawl.core.model.errors import ArtifactError, Unreachable
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.host_config import FlagRejection, FlagUse
@@ -133,9 +134,8 @@ class BinaryFlagValidator:
 
     async def _validate(self, binary: Path, probe_input: ProbeInput) -> tuple[str, ...]:
         async with self._slots:
-            with tempfile.TemporaryDirectory(
-                prefix="pawl-flags-", dir=self._directory
-            ) as directory:
+            temporary = tempfile.TemporaryDirectory(prefix="pawl-flags-", dir=self._directory)
+            with deleted_if_killed(Path(temporary.name)), temporary as directory:
                 staged = await asyncio.to_thread(stage_probe_input, probe_input, Path(directory))
                 errors = await _probe(binary, probe_input.component, staged.flags, None, directory)
                 if not errors and probe_input.component == "kube-scheduler" and probe_input.files:

@@ -13,7 +13,9 @@ from pathlib import Path
 import anyio
 
 from pawl.core.adapters.call_log import log_exit
+from pawl.core.adapters.kube.child_kubeconfig import ChildKubeconfig
 from pawl.core.adapters.process_groups import terminate_group
+from pawl.core.kubeconfig.private_files import inherited_descriptors
 from pawl.core.model.environment import NO_CLUSTER, for_cluster
 from pawl.core.verify.analysis.pack import CommandResult
 
@@ -39,6 +41,8 @@ async def run(
     After `timeout` seconds, the whole process group is terminated. A timeout or a failure to start
     is reported in the result instead of being raised.
     """
+    if isinstance(kubeconfig, ChildKubeconfig):
+        kubeconfig = await kubeconfig.for_reachable_server()
     started = time.monotonic()
     executable = command[0]
     if "/" in executable and not executable.startswith("/"):
@@ -52,6 +56,7 @@ async def run(
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             start_new_session=True,
+            pass_fds=inherited_descriptors(),
         )
     except OSError as error:
         log_exit(command[:1], None, started)

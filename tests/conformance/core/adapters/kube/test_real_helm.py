@@ -7,7 +7,7 @@ import shlex
 import subprocess
 import threading
 from collections.abc import AsyncIterator, Iterator
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass
 from functools import partial
 from http.server import HTTPServer, SimpleHTTPRequestHandler
@@ -16,6 +16,7 @@ from typing import Any
 
 import anyio
 import pytest
+from msgspec.structs import replace
 
 from pawl.app.session.complete import Session
 from pawl.app.wiring import open_session
@@ -28,6 +29,7 @@ from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.charts import ChartPreview, PlannedChart
 from pawl.core.model.facts.workloads import HelmRelease
 from pawl.core.model.settings.add_ons import with_version
+from pawl.core.model.settings.machines import HostConfig
 from pawl.core.preflight.add_ons import unfinished_remedy
 from support.helm_charts import crd, write_files
 from support.kube_apiserver import Api, api_server
@@ -211,6 +213,21 @@ async def test_helm_changes_only_the_planned_cluster(
     assert await release.observe() == AFTER
     async with aclosing(KubeClient(prod.kubeconfig, "", 60.0)) as client:
         assert len(await history(client, release.config.release)) == 1
+
+
+async def test_helm_uses_an_api_server_while_the_endpoint_is_down(
+    release: Release, tmp_path: Path
+) -> None:
+    release.publish({}, {})
+    closed, source = "https://127.0.0.1:9", tmp_path / "kubeconfig"
+    write_atomic(source, source.read_bytes().replace(release.api.url.encode(), closed.encode()))
+    config = release.session.config
+    api = replace(config.api, endpoint=closed, port=release.api.port)
+    host = HostConfig(name="cp-1", address="127.0.0.1", roles=("control-plane",))
+    async with AsyncExitStack() as stack:
+        session = Session(replace(config, api=api, hosts=(host,)), tmp_path / "pawl.yaml", stack)
+        await session.add_ons.install(release.config, "4.1.0")
+    assert await release.observe() == AFTER
 
 
 async def test_rollback_keeps_later_values_volume_claims_and_crds(release: Release) -> None:
