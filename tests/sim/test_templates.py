@@ -21,6 +21,8 @@ class UnsafeModule:
     def __init__(self) -> None:
         self.selected: dict[str, str] = {}
         self.select = self.selected.__setitem__
+        self.reverted: dict[str, str] = {}
+        self.revert = self.reverted.__setitem__
         self.problems = [GroupProblem(kind="unsafe-publish", message="No.", remedy="Fix it.")]
 
     def version_file(self, *_: str) -> str:
@@ -47,7 +49,10 @@ async def test_problems_precede_the_approval_and_remaining_changes_are_reported(
     with pytest.raises(Refused, match="PAWL-G030 group default"):
         await planned_rollback(session)
     module.problems = [GroupProblem(kind="unassigned-change", message="No.", remedy="Fix it.")]
-    assert "Writes the version to dev.tfvars." in str(await planned_rollback(session))
+    back = await planned_rollback(session)
+    assert ("Writes the version to dev.tfvars." in str(back), module.reverted) == (True, {})
+    await run_plan(cluster, back, session=session, run="run-back")
+    assert module.reverted == {"default": target.kubernetes}
 
 
 @virtual

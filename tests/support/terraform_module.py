@@ -114,18 +114,23 @@ class Module:
         }
         return [self.group(), *(replace(g, name=n, role=ROLES[n], asg=n) for n, g in found.items())]
 
-    async def publish(self, name: str, version: str, gate: Any = checkpoint, **over: Any) -> None:
-        root = self.connect(*self.groups(**over))[2]
+    async def publish(
+        self, name: str, version: str, gate: Any = checkpoint, reverts: str = "", **over: Any
+    ) -> None:
+        _, templates, root = self.connect(*self.groups(**over))
+        templates.revert(name, reverts)
         (group,) = [g for g in root.groups if g.name == name]
         await publish_asg(root, group, self.directory / "pawl", version, gate)
 
-    async def problems(self, *names: str, **over: Any) -> str:
+    async def problems(self, *names: str, is_rollback: bool = False, **over: Any) -> str:
         """Return the problems of a plan that upgrades the named groups, one on each line. A group
         that is named twice is upgraded twice."""
         actions = []
         for index, name in enumerate(names):
             path = (OLD, NEW, "3.7.0") if name == "etcd" else ("1.30.3", "1.31.4", "1.32.5")
             source, target, *_ = path[names[:index].count(name) :]
+            if is_rollback:
+                source, target = target, source
             actions.append(
                 PublishTemplate(group=name, role=ROLES[name], source=source, target=target)
             )

@@ -263,3 +263,85 @@ async def test_file_that_depends_on_its_readers_is_refused(create: Any) -> None:
     assert "only after a new machine has started" in await module.problems("etcd")
     module.edit(address, "10.0.0.10")
     assert await module.problems("etcd") == ""
+
+
+@pytest.mark.parametrize(
+    "argument",
+    ["depends_on = [aws_volume_attachment.etcd]", 'bucket = local.peer == "" ? "" : "boot"'],
+)
+async def test_file_that_depends_on_its_readers_indirectly_is_refused(
+    create: Any, argument: str
+) -> None:
+    bucket = 'bucket  = "boot"'
+    late = argument if argument.startswith("bucket") else f"{bucket}\n{argument}"
+    peer = "locals { peer = aws_instance.etcd[0].private_ip }"
+    module = create(etcd=CONSTANT_NAMES.replace(bucket, late) + peer)
+    assert "only after a new machine has started" in await module.problems("etcd")
+    with pytest.raises(StepFailed, match="only after a new machine has started"):
+        await module.driver().publish(NEW, checkpoint)
+
+    module.edit(late, bucket)  # The state still has the dependency.
+    assert await module.problems("etcd") == ""
+    await replace_members(module, NEW)
+
+
+async def test_new_file_that_depends_on_its_readers_is_refused(create: Any) -> None:
+    module = create()
+    file = 'resource "aws_s3_object" "peers" {\nbucket = "boot"\nkey = "peers"\ncontent = "a"\n'
+    (module.directory / "etcd/x.tf").write_text(f"{file}depends_on = [aws_instance.etcd]\n}}")
+    module.edit('"s3://boot/', '"s3://boot/peers s3://boot/')
+    assert "aws_s3_object.peers depends on the group's machines" in await module.problems("etcd")
+
+
+@pytest.mark.parametrize("name", ["etcd", "api"])
+async def test_unassigned_file_blocks_a_rollback_only_if_the_version_changes_it(
+    create: Any, name: str
+) -> None:
+    async def roll_back() -> None:
+        if name == "api":
+            await module.publish("api", "1.30.3", reverts="1.31.4")
+            return
+        driver, templates, _ = module.connect(*module.groups())
+        templates.revert("etcd", NEW)
+        await driver.publish(OLD, checkpoint)
+
+    def write_report(content: str) -> None:
+        code = f'resource "aws_s3_object" "report" {{\nkey = "report"\ncontent = "{content}"\n}}'
+        (module.directory / "report.tf").write_text(code)
+
+    module = create()
+    write_report("monday")
+    versions = f'etcd_version = "{NEW}"\nrelease = "v1.31.4"\n'
+    (module.directory / "terraform.tfvars").write_text(versions)
+    module.run("apply", "-auto-approve")
+
+    write_report("${var.etcd_version} ${var.release}")
+    assert "unassigned-file" in await module.problems(name, is_rollback=True)
+    with pytest.raises(StepFailed, match=r"aws_s3_object\.report"):
+        await roll_back()
+
+    write_report("tuesday")
+    assert "unassigned-file" in await module.problems(name)
+    assert "unassigned-file" not in await module.problems(name, is_rollback=True)
+    await roll_back()
+    assert {"monday", f"etcd {OLD}" if name == "etcd" else "api v1.30.3"} <= files(module)
+
+
+async def test_variable_of_two_clusters_is_refused_until_each_has_its_own(create: Any) -> None:
+    module = create()
+    other = module.directory / "prod"
+    other.mkdir()
+    code = NODES.replace('name            = "', 'name = "prod-').replace("boot", "prod")
+    (other / "main.tf").write_text(code)
+    call = module.directory / "prod.tf"
+    call.write_text('module "prod" {\nsource = "./prod"\nrelease = var.release\n}')
+    module.run("init")
+    module.run("apply", "-auto-approve")
+
+    (line,) = (await module.problems("api", "web", unrelated=("module.prod",))).splitlines()
+    assert "release also changes machines that are in no group of this cluster" in line
+    addresses = tuple(f"module.prod.aws_launch_template.{name}" for name in ("api", "web"))
+    assert ", ".join(addresses) in line
+    assert await module.problems("api", "web", unrelated=("module.prod", *addresses)) == ""
+    call.write_text(call.read_text().replace("var.release", '"v1.30.3"'))
+    assert await module.problems("api", "web") == ""

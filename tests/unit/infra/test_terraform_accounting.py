@@ -70,6 +70,17 @@ def test_url_does_not_name_a_file_whose_key_is_its_prefix(key: str) -> None:
     assert found == ([file] if key == "node" else [])
 
 
+def test_listed_file_that_depends_on_its_reader_is_reported() -> None:
+    file = resource("proxmox_virtual_environment_file.a", "update", {"data": "1"}, {"data": "2"})
+    settings = TerraformGroupConfig(directory=".", resource=MACHINE, boot_files=(file.address,))
+    group = msgspec.structs.replace(GROUP, terraform=settings)
+    assert not list(accounting.late_file_problems(plan(reader(""), file), group))
+    (problem,) = accounting.late_file_problems(
+        plan(reader(""), file, dependent=file.address), group
+    )
+    assert file.address in problem.message
+
+
 def test_reference_that_breaks_in_another_boot_file_is_reported() -> None:
     files = []
     for key, content in (("index", "s3://b/part-"), ("part-1", "version ")):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from base64 import b64encode
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -137,6 +138,30 @@ def test_version_goes_only_to_a_file_of_this_cluster(
         with pytest.raises(StepFailed, match=r"Create t\.tfvars"):
             anyio.run(apply_template, *arguments)
     assert (tmp_path / "shared.tfvars").read_text() == 'v = "1"'
+
+
+@pytest.mark.parametrize(
+    ("other", "is_shared"),
+    [
+        ("prod.tfvars", True),
+        ("environments/prod.tfvars.json", True),
+        ("example.tfvars", False),
+        ("terraform.tfvars.bak", False),
+        ("module/prod.tfvars", False),
+    ],
+)
+def test_version_is_not_written_to_a_file_that_another_environment_loads(
+    tmp_path: Path, other: str, is_shared: bool
+) -> None:
+    for name in (other, "module/main.tf", "terraform.tfvars"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).touch()
+    module, group = worker_module(tmp_path)
+    with pytest.raises(StepFailed, match=r"Create t\.tfvars") if is_shared else nullcontext():
+        anyio.run(module.require_own_file, group, "2")
+    (tmp_path / "t.tfvars").touch()
+    module, group = worker_module(tmp_path, "t.tfvars")
+    anyio.run(module.require_own_file, group, "2")
 
 
 @pytest.mark.parametrize(("answer", "setting"), [("api", "boot_files"), ("none", "unrelated")])

@@ -28,6 +28,11 @@ class Templates(Protocol):
         variables file has another one."""
         ...
 
+    def revert(self, group: str, version: str) -> None:
+        """Treat the group's next publish as a rollback from `version`. Changes that do not depend
+        on the version then do not prevent it."""
+        ...
+
     def use_merged_files(self) -> None:
         """Leave the variables files and the final apply to `pawl gitops apply`."""
         ...

@@ -12,15 +12,17 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from pawl.core.model.facts.groups import GroupProblem
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.infra.terraform import allowlist, boot_files, policy, preview
-from pawl.infra.terraform.configuration import block_address, covers, without_index
+from pawl.infra.terraform.configuration import block_address, without_index
 from pawl.infra.terraform.plan import Resource, TerraformPlan, texts
 from pawl.infra.terraform.resource_types import (
     BOOT_FILES,
-    FILE_CONTENT,
     LABELS,
     LAUNCH_TEMPLATES,
     LINKS,
+    MACHINES,
     MONITORING,
+    SCRIPTED,
+    TEMPLATES,
     USER_DATA,
 )
 
@@ -28,6 +30,7 @@ _IDENTIFIER = re.compile(r"[\w.-]{7,}|[0-9a-f]*:[0-9a-f:]{4,}")
 """Matches a word that can be an ID, a host name or an IP address."""
 _RELEASE = re.compile(r"(?<![\d.])\d+\.\d+\.\d+(?!\.?\d)")
 """Matches a version such as 1.30.3, but no part of an IP address."""
+_MODULE = re.compile(r"module\.[^.]+(\.module\.[^.]+)*")
 _DERIVED = (*USER_DATA, *LABELS, "launch_template")
 """The attributes of a machine or a launch template that change with its boot configuration."""
 
@@ -174,26 +177,89 @@ def _fixed_addresses(plan: TerraformPlan) -> Iterator[str]:
             yield machine.address
 
 
+def _written_files(plan: TerraformPlan, group: GroupConfig) -> list[Resource]:
+    """Return a group's new and changed boot files. For an Auto Scaling group, their order does not
+    matter, because its apply replaces no machine."""
+    files = () if group.asg else boot_files.of_group(plan, group)
+    types = {*BOOT_FILES, *TEMPLATES} - {*SCRIPTED}  # `terraform.boot_files` can list any of them.
+    return [r for r in files if r.type in types and r.change.after and not r.change.is_noop]
+
+
+def _needs_machines(plan: TerraformPlan, group: GroupConfig, file: Resource) -> bool:
+    blocks = map(block_address, own_targets(plan, group))
+    return not plan.dependencies([file.address]).isdisjoint(blocks)
+
+
+def unverified_files(plan: TerraformPlan) -> list[str]:
+    """Return a target for each boot file that may depend on the machines that read it. The state
+    lacks a new file, and the configuration does not show a dependency through a local value."""
+    found = {
+        block_address(file.address): without_index(file.address)
+        for group in plan.groups
+        for file in _written_files(plan, group)
+        if file.change.before is None or _needs_machines(plan, group, file)
+    }
+    return list(found.values())
+
+
 def late_file_problems(plan: TerraformPlan, group: GroupConfig) -> Iterator[GroupProblem]:
     """Yield a problem for each changed boot file that depends on the machines that read it."""
-    machines = [r.address for r in plan.launchers(group)]
-    for file in boot_files.of_group(plan, group):
-        is_written = file.type in BOOT_FILES and file.change.after and not file.change.is_noop
-        needed = plan.dependencies([file.address])
-        if not is_written or needed.isdisjoint(map(block_address, machines)):
-            continue
-        # The state keeps a removed dependency until the next apply, so the code must confirm it.
-        references = plan.configuration.references(file.address)
-        is_direct = any(covers(used, machine) for used in references for machine in machines)
-        arguments = plan.configuration.block(file.address).expressions
-        if is_direct or any(file.change.is_unknown(n) for n in FILE_CONTENT if n in arguments):
-            yield GroupProblem(
-                kind="unassigned-change",
-                message=f"The boot file {block_address(file.address)} depends on the group's "
-                "machines, so Terraform would write it only after a new machine has started.",
-                remedy="Remove that dependency. For example, take the machines' addresses from a "
-                "variable or from separate network interfaces.",
-            )
+    late = (f for f in _written_files(plan, group) if _needs_machines(plan, group, f))
+    for block in dict.fromkeys(block_address(file.address) for file in late):
+        yield GroupProblem(
+            kind="unassigned-file",
+            message=f"The boot file {block} depends on the group's machines, so Terraform would "
+            "write it only after a new machine has started.",
+            remedy="Remove that dependency, which can come from a local value or `depends_on`. For "
+            "example, take the machines' addresses from a variable or from separate network "
+            "interfaces.",
+        )
+
+
+def is_drift(plan: TerraformPlan, other: TerraformPlan, address: str, group: GroupConfig) -> bool:
+    """Return whether an update does not result from a group's version, because it is the same in a
+    plan for the `other` version. A version in the code cannot be compared in this way."""
+    if plan.variables.get(group.version_variable) == other.variables.get(group.version_variable):
+        return False
+    change, arguments = plan.resource(address).change, plan.configuration.block(address).expressions
+    if change.actions != ("update",) or any(map(change.is_unknown, arguments)):
+        return False
+    return change == other.resource(address).change
+
+
+def foreign_changes(
+    plan: TerraformPlan, current: TerraformPlan, all_groups: Sequence[GroupConfig]
+) -> list[Resource]:
+    """Return the machines and templates outside the cluster that its version variables change.
+
+    `current` is the plan for the stored values. A module in `terraform.unrelated` does not excuse
+    them, because it can be a whole cluster.
+    """
+    launchers = [r for group in all_groups for r in plan.launchers(group)]
+    own = {r.address for r in boot_files.with_templates(plan, launchers)}
+    own |= {machine.resource for machine in plan.machines.values()}
+    # This matches only a resource without keys. The other instances can belong to another cluster.
+    own |= plan.dependencies(r.address for r in launchers)
+    entries = [e for g in plan.groups if g.terraform for e in g.terraform.unrelated]
+    named = [entry for entry in entries if not _MODULE.fullmatch(block_address(entry))]
+    return [
+        r
+        for r in plan.changes
+        if r.type in (*MACHINES, *LAUNCH_TEMPLATES, "aws_autoscaling_group")
+        if r.address not in own and not r.deposed and not boot_files.is_listed(named, r)
+        if r.change != current.resource(r.address).change
+    ]
+
+
+def shared_variable_problem(names: Iterable[str], changes: Iterable[Resource]) -> GroupProblem:
+    """Return the problem for the result of `foreign_changes`. `names` are the variables."""
+    return GroupProblem(
+        kind="unassigned-change",
+        message=f"A new value of {' or '.join(names)} also changes machines that are in no group "
+        f"of this cluster: {', '.join(r.address for r in changes)}.",
+        remedy="If they belong to another cluster, give that cluster its own variable. Otherwise, "
+        "add their group to pawl.yaml, or add each of these addresses to `terraform.unrelated`.",
+    )
 
 
 def file_problem(addresses: Iterable[str]) -> GroupProblem:

@@ -164,6 +164,7 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
     pawl adds `machines`, the cluster's machines by name, `groups`, the machine groups in this root
     module, and `acknowledged`, the reviewed changes from pawl.yaml. If the untargeted plan has
     failed, `untargeted_error` is its error, and this plan covers only the groups.
+    `verified_dependencies` has the resources that Terraform has planned for a target, without keys.
     """
 
     format_version: str
@@ -179,6 +180,7 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
     groups: tuple[GroupConfig, ...] = ()
     acknowledged: tuple[str, ...] = ()
     untargeted_error: str = ""
+    verified_dependencies: dict[str, frozenset[str]] = {}
 
     @property
     def changes(self) -> tuple[Resource, ...]:
@@ -206,10 +208,18 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
         return [r for r in self.all_resources() if r.address in addresses]
 
     def dependencies(self, addresses: Iterable[str]) -> set[str]:
-        """Return the resources, without instance keys, that the state lists as dependencies."""
-        blocks = set(map(block_address, addresses))
-        resources = self.prior_state.values.root_module.all_resources()
-        return {d for r in resources if block_address(r.address) in blocks for d in r.depends_on}
+        """Return the resources, without instance keys, on which these resources depend.
+
+        Unless they are verified, they come from the state, which keeps a removed dependency until
+        the next apply.
+        """
+        blocks, verified = set(map(block_address, addresses)), self.verified_dependencies
+        found = {d for block in blocks for d in verified.get(block, ())}
+        blocks -= verified.keys()
+        for resource in self.prior_state.values.root_module.all_resources():
+            if block_address(resource.address) in blocks:
+                found.update(resource.depends_on)
+        return found
 
     def scaling_groups(self, names: Collection[str]) -> list[Resource]:
         """Return the resources of the existing Auto Scaling groups with these names."""

@@ -28,7 +28,7 @@ from pawl.infra.terraform.plan import DeclaredMachine, Resource, TerraformPlan
 from pawl.infra.terraform.resource_types import BOOT_FILES, MACHINES, USER_DATA
 from pawl.infra.terraform.state import parse_state
 from pawl.infra.terraform_cli.observations import Observation, Observations
-from pawl.infra.terraform_cli.publish import apply_template, boot_file_errors, require_allowed
+from pawl.infra.terraform_cli.publish import apply_template, boot_file_errors, require_boot_files
 from pawl.infra.terraform_cli.root_module import RootModule, Values, variable_flags
 
 RETRY_SECONDS = 60.0
@@ -119,7 +119,8 @@ class TerraformDriver:
             module, terraform, group = self._module, self._terraform, self._group
             self._cache = self._cache or await self._poll()  # The gate polls this driver.
             observed = await self._load(group.variables_for(version))
-            require_allowed(group, observed.file_errors)
+            if observed.file_errors:
+                await require_boot_files(module, group, version, await terraform.pull_state())
             targets = observed.unpublished
             await apply_template(
                 module, terraform, group, version, targets, observed.machines, gate

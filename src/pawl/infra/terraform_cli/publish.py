@@ -6,7 +6,7 @@ machines. pawl therefore saves the plan, checks it, and applies exactly that pla
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -29,9 +29,11 @@ async def publish_asg(
     terraform = module.terraform(work_dir)
     await terraform.applies.wait()
     with module.advising_on_failed_plan():
-        whole = await module.plan(group.variables_for(version), await terraform.pull_state())
+        state = await terraform.pull_state()
+        whole = await module.plan(group.variables_for(version), state)
         error = preview.setting_error(whole, group.asg, group.terraform)
-        require_allowed(group, [error] if error else boot_file_errors(whole, group))
+        require_allowed(group, [error] if error else ())
+        await require_boot_files(module, group, version, state)
         targets = accounting.publish_targets(whole, group)
         await apply_template(module, terraform, group, version, targets, whole.machines, gate)
 
@@ -63,13 +65,26 @@ async def apply_template(
         terraform.discard()
 
 
-def boot_file_errors(whole: TerraformPlan, group: GroupConfig) -> list[str]:
+def boot_file_errors(
+    whole: TerraformPlan, group: GroupConfig, drifted: Collection[str] = ()
+) -> list[str]:
     """Return why a new machine could lack a boot file. The code can change after the approval."""
-    errors = list(boot_files.broken_references(whole, group))
-    if files := accounting.unassigned_files(whole):
-        problem = accounting.file_problem(files)
-        errors.append(f"{problem.message} {problem.remedy.rstrip('.')}")
-    return errors
+    problems = list(accounting.late_file_problems(whole, group))
+    if files := [f for f in accounting.unassigned_files(whole) if f not in drifted]:
+        problems.append(accounting.file_problem(files))
+    errors = [f"{problem.message} {problem.remedy.rstrip('.')}" for problem in problems]
+    return [*boot_files.broken_references(whole, group), *errors]
+
+
+async def require_boot_files(
+    module: RootModule, group: GroupConfig, version: str, state: str
+) -> None:
+    """Raise `StepFailed` if a new machine could lack a boot file. A rollback ignores the unassigned
+    files that have only drifted. `state` is the pulled state."""
+    whole = await module.plan(group.variables_for(version), state)
+    newer = group.variables_for(module.reverted.get(group.name, ""))
+    drifted = await module.drifted_files(whole, newer, state, group) if newer else []
+    require_allowed(group, boot_file_errors(whole, group, drifted))
 
 
 def require_allowed(group: GroupConfig, blockers: Sequence[str]) -> None:

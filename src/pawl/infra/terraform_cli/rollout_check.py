@@ -65,8 +65,26 @@ class RolloutCheck:
                 problems.append(_rejected(str(error), self._module.plan_remedy))
             found += [(group.name, problem) for problem in problems]
         if own and len(plans) == len(own):
-            found += [(own[0][0].name, p) for p in self._unassigned(plans, [g for g, _ in own])]
+            drifted = await self._drifted_files(plans, own)
+            problems = self._unassigned(plans, [g for g, _ in own], drifted)
+            found += [(own[0][0].name, problem) for problem in problems]
         return found
+
+    async def _drifted_files(
+        self, plans: Sequence[TerraformPlan], rollouts: Sequence[Rollout]
+    ) -> set[str]:
+        """Return the unassigned files whose changes a rollback does not cause in any of `plans`."""
+        if not all(action.is_downgrade for _, action in rollouts):
+            return set()
+        newer: dict[str, str] = {}
+        for group, action in reversed(rollouts):
+            newer |= group.variables_for(action.source)
+        drifted, caused = set[str](), set[str]()
+        for plan, (group, _) in zip(plans, rollouts, strict=True):
+            same = await self._module.drifted_files(plan, newer, self._pulled, group)
+            drifted.update(same)
+            caused.update(set(accounting.unassigned_files(plan)) - set(same))
+        return drifted - caused
 
     def _setting_error(self, group: GroupConfig) -> str | None:
         assert group.terraform is not None
@@ -145,11 +163,11 @@ class RolloutCheck:
         return is_known and changes == accounting.group_changes(current, group)
 
     def _unassigned(
-        self, plans: Sequence[TerraformPlan], replaced: Sequence[GroupConfig]
+        self, plans: Sequence[TerraformPlan], replaced: Sequence[GroupConfig], drifted: set[str]
     ) -> list[GroupProblem]:
         distinct = {id(plan): plan for plan in plans}.values()
         changes = {r.address: r for plan in distinct for r in accounting.unassigned(plan)}.values()
-        files = [r.address for r in changes if r.type in BOOT_FILES]
+        files = [r.address for r in changes if r.type in BOOT_FILES and r.address not in drifted]
         others, last = [r for r in changes if r.type not in BOOT_FILES], plans[-1]
         if self._module.is_merged:  # `pawl gitops apply` applies the rest after the rollouts.
             others = [
@@ -158,6 +176,11 @@ class RolloutCheck:
                 if not (allowlist.allows(last, r) or allowlist.is_template_change(last, r))
             ]
         problems = [accounting.file_problem(files)] if files else []
+        stored = self._current.variables
+        if names := [name for name in self._values if stored.get(name) != last.variables.get(name)]:
+            foreign = accounting.foreign_changes(last, self._current, self._module.all_groups)
+            problems += [accounting.shared_variable_problem(names, foreign)] if foreign else []
+            others = [r for r in others if r.address not in {f.address for f in foreign}]
         problems += [accounting.change_problem(others)] if others else []
         for error in sorted({plan.untargeted_error for plan in plans} - {""}):
             message = f"Terraform cannot list all changes of the new version: {error}."

@@ -33,6 +33,7 @@ REUSE_SECONDS = 900.0
 changes in the cloud and in data sources. A plan that pawl applies is never reused."""
 
 _LIFECYCLE = re.compile("ignore_changes|replace_triggered_by")
+_SAMPLE = re.compile(r"example|sample|template|^tests/")
 
 Values = Mapping[str, str]
 """Values that override input variables, by variable name."""
@@ -45,6 +46,7 @@ class RootModule:
         groups: The groups that the module declares.
         all_groups: The groups of the cluster.
         selected: The version of each group's new machines, once it has been published.
+        reverted: The version that a rollback removes from each group.
         is_merged: Whether the files belong to a merged commit, and must not change.
     """
 
@@ -63,6 +65,7 @@ class RootModule:
         self.groups = [g for g in config.groups if g.terraform and g.terraform.root == settings]
         self.all_groups = config.groups
         self.selected: dict[str, str] = {}
+        self.reverted: dict[str, str] = {}
         self.is_merged = False
         self._processes = processes
         self.reader = self.terraform(state_dir / "terraform")
@@ -85,8 +88,21 @@ class RootModule:
                     if flags:
                         raise
                     plan = await self._plan_groups(values, state, error)
-                self._plans[key] = now, self.with_machines(plan)
+                plan = self.with_machines(plan)
+                self._plans[key] = now, plan if flags else await self._verify_files(plan, values)
             return self._plans[key][1]
+
+    async def _verify_files(self, plan: TerraformPlan, values: Values) -> TerraformPlan:
+        """Add the dependencies of the boot files that may be written too late. Only a targeted
+        plan shows all of them."""
+        verified = {}
+        for target in accounting.unverified_files(plan):
+            with suppress(PlanFailed):  # The state's dependencies apply instead.
+                flags = (*variable_flags(values), f"-target={target}")
+                part, block = await self.reader.plan(*flags, save=False), block_address(target)
+                planned = frozenset(block_address(r.address) for r in part.resource_changes)
+                verified[block] = planned - {block}
+        return replace(plan, verified_dependencies=verified)
 
     async def _plan_groups(self, values: Values, state: str, error: PlanFailed) -> TerraformPlan:
         """Plan only the groups and the boot files, after the untargeted plan has failed.
@@ -102,6 +118,16 @@ class RootModule:
         if not declared <= set(map(block_address, targets)):
             raise error  # The plan may lack a new boot file.
         return replace(plan, untargeted_error=str(error))
+
+    async def drifted_files(
+        self, plan: TerraformPlan, other: Values, state: str, group: GroupConfig
+    ) -> list[str]:
+        """Return the unassigned files that change in the same way with the `other` versions."""
+        if files := accounting.unassigned_files(plan):
+            with suppress(PlanFailed):
+                compared = await self.plan(other, state)
+                return [f for f in files if accounting.is_drift(plan, compared, f, group)]
+        return []
 
     @property
     def plan_remedy(self) -> str:
@@ -172,6 +198,8 @@ class RootModule:
             reason = "it is one of several `var_files`"
         elif await self.reader.has_other_workspaces():
             reason = "the root module has several workspaces"
+        elif file in self._automatic_files() and (other := self._other_environment()):
+            reason = f"Terraform also loads it for the environment of {other}"
         else:
             return
         raise StepFailed(
@@ -202,6 +230,21 @@ class RootModule:
         if not root.is_relative_to(path.parent):
             names.add(path.parent.name)
         return bool(names & {self._config.cluster, self.reader.workspace} - {"default"})
+
+    def _other_environment(self) -> Path | None:
+        """Return a variables file that this cluster does not use. Environments can have separate
+        backends instead of workspaces, and then leave no other trace in the root module."""
+        root = self.reader.directory
+        used = {
+            f.resolve() for f in (*self._automatic_files(), *map(Path, self._settings.var_files))
+        }
+        for file in sorted([*root.glob("*.tfvars*"), *root.glob("*/*.tfvars*")]):
+            if file.resolve() in used or not file.name.endswith((".tfvars", ".tfvars.json")):
+                continue
+            is_in_other_module = file.parent != root and any(file.parent.glob("*.tf"))
+            if not is_in_other_module and not _SAMPLE.search(str(file.relative_to(root))):
+                return file
+        return None
 
     def _automatic_files(self) -> list[Path]:
         """Return the files that Terraform loads automatically. A later file takes precedence

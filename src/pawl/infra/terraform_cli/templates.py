@@ -42,6 +42,10 @@ class TerraformTemplates:
         for module in self._modules:
             module.selected[group] = version
 
+    def revert(self, group: str, version: str) -> None:
+        for module in self._modules:
+            module.reverted[group] = version
+
     def use_merged_files(self) -> None:
         for module in self._modules:
             module.is_merged = True

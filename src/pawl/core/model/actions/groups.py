@@ -12,7 +12,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.names import Name, OptionalName, OptionalVersion, VersionText
 from pawl.core.model.settings.layout import CONTROL_PLANE
-from pawl.core.model.version import Minor, has_reached
+from pawl.core.model.version import Minor, Version, has_reached
 
 SUCCESSORS = "successors"
 """The milestone that lists the new nodes that a step has put into service, separated by spaces."""
@@ -38,6 +38,10 @@ class GroupAction(Action, frozen=True, kw_only=True):
     @property
     def changes_version(self) -> bool:
         return self.source not in ("", self.target)
+
+    @property
+    def is_downgrade(self) -> bool:
+        return self.changes_version and Version.parse(self.target) < Version.parse(self.source)
 
     def is_complete(self, state: ClusterState) -> bool | None:
         """Return True if a later hop of the plan has begun. Otherwise, the journal decides."""

@@ -66,6 +66,8 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
     before = await control.describe()
     others = await _other_revisions(ctx, action)
     other_machines = await _other_machines(ctx, action)
+    if action.is_downgrade and ctx.ports.templates:
+        ctx.ports.templates.revert(name, action.source)
     if action.command:
         await control.restore()  # The command may change the same settings.
         target = f"{name} {action.target}"
