@@ -255,6 +255,35 @@ async def test_irreversible_add_on_needs_an_approval_after_the_reversible_ones()
     assert installed(cluster) == ["1.17.9"]
 
 
+@pytest.mark.parametrize(
+    ("workloads", "upgraded"),
+    [
+        (("system/Deployment/manager",), "1.17.9 1.15.5 1.16.5 1.17.4"),
+        ((), "1.15.5 1.16.5 1.17.4 1.17.9"),  # The next release may need its CRDs.
+    ],
+)
+@virtual
+async def test_new_storage_version_of_a_crd_is_a_point_of_no_return(
+    workloads: tuple[str, ...], upgraded: str
+) -> None:
+    cluster = new_cluster()
+    manager = add_release(cluster, "cert-manager", "1.17.4", workloads=workloads)
+    manager.new_stored_versions = {"41.16.5": {"orders.example.com": ("v2",)}}
+    add_release(cluster, "cilium")
+    upgrade = await plan(cluster.session(), ADD_ONS_ONLY)
+    assert any("orders.example.com (v2)" in f.message for f in upgrade.findings)
+    ids = [step.id for step in upgrade.steps]
+    (point,) = [index for index, name in enumerate(ids) if name.endswith("point-of-no-return")]
+    assert ids[point + 1] == "add-ons/cert-manager-1.16.5/install"
+    assert (await run_plan(cluster, upgrade)).outcome == "done"
+    assert installed(cluster) == upgraded.split()
+
+    back = await planned_rollback(cluster.session("back"))
+    assert "cert-manager: stays at 1.16.5" in overview.text(back)
+    assert (await run_plan(cluster, back, holder="back", run="run-back")).outcome == "done"
+    assert installed(cluster)[4:] == ["1.16.5", "1.16.5"]  # one step for each add-on
+
+
 @pytest.mark.parametrize("status", ["failed", "pending-upgrade"])
 @virtual
 async def test_rollback_reverts_an_unfinished_helm_upgrade(status: str) -> None:

@@ -145,9 +145,11 @@ async def preview_charts(
                 )
                 charts.append(_with_api_changes(chart, start, release_data))
             rendered = await cluster.add_ons.preview(add_on, charts)
-            found += [(upgrade, *pair) for pair in zip(installs, rendered, strict=True)]
+            pairs = list(zip(installs, rendered, strict=True))
+            known = upgrade.with_previews({(add_on.workload, i.version): p for i, p in pairs})
+            found += [(known, *pair) for pair in pairs]
     # A vendor can ship its CRDs in a separate chart. This is the order of the plan's steps.
-    found.sort(key=lambda f: (f[1].minor, f[1].when == "after", f[0].is_irreversible))
+    found.sort(key=lambda f: (f[1].minor, f[1].when == "after", f[0].goes_last))
     previews, provided = {}, set[str]()
     for upgrade, install, preview in found:
         missing = preview.missing_apis - provided

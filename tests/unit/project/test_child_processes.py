@@ -19,7 +19,9 @@ LAUNCHER = re.compile(
     r"|pawl\..*\.(commands\.run|processes\.capture|run_logged|start_detached|Foreground)"
     r"|pawl\..*\.(Terraform|RootModule|GroupCommands|LiveAddOns|LiveHooks)"
 )
-PINNED = re.compile(r"child_environment\(|for_cluster\(|kubeconfig=(self\.(_|_child_)?)?kubeconfig\b")
+PINNED = re.compile(
+    r"child_environment\(|for_cluster\(|kubeconfig=(self\.(_|_child_)?)?kubeconfig\b"
+)
 EXCEPTIONS = {
     "app/discovery/terraform.py": (1, "`pawl init` only reads the module"),
     "app/kubectl.py": (1, "gets an empty kubeconfig"),

@@ -64,7 +64,9 @@ class HostSession(LocalSession):
         modules = (self.config.gitops.terraform, *(g.terraform for g in self.config.groups))
         if (config := next(filter(None, modules), None)) is None:
             return None
-        terraform = Terraform(config, self.state_dir / "terraform", self.child_environment(config.environment))
+        terraform = Terraform(
+            config, self.state_dir / "terraform", self.child_environment(config.environment)
+        )
         self._stack.callback(terraform.discard)
         return terraform
 

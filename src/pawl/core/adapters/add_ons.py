@@ -15,6 +15,7 @@ import msgspec
 from anyio import to_thread
 
 from pawl.core.adapters.charts import cluster
+from pawl.core.adapters.charts.calico import separate_crds
 from pawl.core.adapters.charts.helm_cli import HelmCli
 from pawl.core.adapters.charts.preview import Previewer, reading_chart, render
 from pawl.core.adapters.charts.values import read_source
@@ -164,7 +165,9 @@ class LiveAddOns:
             with reading_chart():
                 archive = await cli.pull(version)
                 apis |= (await to_thread.run_sync(read_source, archive)).apis
-                return (await render(cli, archive, apis, kubernetes, kubernetes)).crds
+                rendered = await render(cli, archive, apis, kubernetes, kubernetes)
+                chart = PlannedChart(version=version, kubernetes=kubernetes)
+                return rendered.crds | await separate_crds(self._client, cli, chart)
 
     async def apply_crds(self, add_on: AddOnConfig, crds: Sequence[dict[str, Any]]) -> None:
         await cluster.apply_crds(self._client, add_on.release, crds)

@@ -190,14 +190,14 @@ def plan_hop_add_ons(draft: Draft, hop: Version, when: When) -> None:
 
 
 def _reversible_first(draft: Draft) -> list[Schedule]:
-    return sorted(draft.add_ons, key=lambda schedule: schedule.is_irreversible)
+    return sorted(draft.add_ons, key=lambda schedule: schedule.goes_last)
 
 
 def _is_in_hop(schedule: Schedule) -> bool:
     """Return whether an add-on is upgraded next to a hop. At the start of the plan, an irreversible
     upgrade would precede the reversible ones of the first hop."""
     add_on = schedule.config
-    return _follows_hops(add_on) or (schedule.is_irreversible and add_on.when == "before")
+    return _follows_hops(add_on) or (schedule.goes_last and add_on.when == "before")
 
 
 def _follows_hops(add_on: AddOnConfig) -> bool:
@@ -227,9 +227,10 @@ def _upgrade(draft: Draft, schedule: Schedule, when: When, minor: Minor) -> None
     charts = (found.helm.charts if found and found.helm else None) or {}
     running = release_of(found)
     versions = schedule.pending(running, when, minor)
-    if versions and schedule.is_irreversible:
-        _add_point_of_no_return(draft, name_of(add_on.workload), running, versions[-1])
+    irreversible = list(filter(schedule.is_irreversible, versions))
     for old, new in pairwise([running, *versions]):
+        if new in irreversible[:1]:
+            _add_point_of_no_return(draft, name_of(add_on.workload), old, irreversible[-1])
         action = InstallAddOn(
             workload=add_on.workload,
             old=old,
@@ -239,7 +240,7 @@ def _upgrade(draft: Draft, schedule: Schedule, when: When, minor: Minor) -> None
             instances=found.instances if found else 0,
             hop=str(minor) if _follows_hops(add_on) else "",
             charts={version: charts[version] for version in (old, new) if version in charts},
-            is_irreversible=schedule.is_irreversible,
+            is_irreversible=new in irreversible,
         )
         if found and found.helm and found.helm.chart != name_of(add_on.chart):
             draft.refuse(

@@ -51,7 +51,7 @@ class AddOns(Protocol):
         ...
 
     async def chart_crds(self, add_on: AddOnConfig, version: str) -> dict[str, dict[str, Any]]:
-        """Return the CRDs in the `crds/` directories of a chart version, by name."""
+        """Return the CRDs of a chart version that Helm does not upgrade, by name."""
         ...
 
     async def apply_crds(self, add_on: AddOnConfig, crds: Sequence[dict[str, Any]]) -> None:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 
 from pawl.core.model.facts.add_ons import name_of, workloads_of
+from pawl.core.model.facts.charts import ChartPreview
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.workloads import AddOn, HelmRelease
 from pawl.core.model.plan import Target
@@ -40,6 +41,7 @@ class Schedule:
         known: The add-on's entry in the compatibility matrix.
         workloads: The workloads that the installations change.
         installed: The add-on before the plan, if it exists.
+        previews: The rendered chart of each version, as far as it is known.
     """
 
     config: AddOnConfig
@@ -47,9 +49,25 @@ class Schedule:
     workloads: Collection[str]
     installs: Sequence[Install]
     installed: AddOn | None = None
+    previews: Mapping[str, ChartPreview] = field(default_factory=dict)
+
+    def with_previews(self, charts: Mapping[tuple[str, str], ChartPreview]) -> Schedule:
+        """Return the schedule with its part of `PlanEvidence.charts`."""
+        own = {v: chart for (name, v), chart in charts.items() if name == self.config.workload}
+        return replace(self, previews=own)
+
+    def is_irreversible(self, version: str) -> bool:
+        """Return whether no rollback can revert the upgrade to a version."""
+        preview = self.previews.get(version)
+        return not self.known.upgrades.downgrade or bool(preview and preview.new_stored_versions)
 
     @property
-    def is_irreversible(self) -> bool:
+    def goes_last(self) -> bool:
+        """Whether the add-on follows the reversible ones that are due at the same time. A release
+        without workloads keeps its position, because the next one may need its CRDs."""
+        helm = self.installed.helm if self.installed else None
+        if helm and helm.workloads and any(map(self.is_irreversible, self.previews)):
+            return True
         return not self.known.upgrades.downgrade
 
     def pending(self, running: str, when: When, minor: Minor) -> list[str]:
@@ -106,12 +124,13 @@ def unfinished_remedy(release: str, revision: int, *, is_pending: bool) -> str:
     or 0 if the operation must be completed instead."""
     namespace, name = release.split("/")
     start = "If Helm is no longer running," if is_pending else "Fix the cause, and"
+    warning = "Do not run `helm rollback`, which could delete data."
     if revision:
         return f"{start} run `helm rollback -n {namespace} {name} {revision}`."
     if not is_pending:
-        return f"{start} repeat the `helm upgrade`."
+        return f"{start} repeat the `helm upgrade`. {warning}"
     pending = "status in (pending-install,pending-upgrade,pending-rollback)"
     return (
         f"{start} delete the pending revision with `kubectl -n {namespace} delete secret,configmap "
-        f"-l 'owner=helm,name={name},{pending}'`, and repeat the Helm command."
+        f"-l 'owner=helm,name={name},{pending}'`, and repeat the Helm command. {warning}"
     )

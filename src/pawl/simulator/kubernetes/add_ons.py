@@ -80,7 +80,10 @@ class SimAddOns(SimPort):
             new = sorted(set(found.chart_crds.get(chart.version, ())) - existing)
             existing.update(new)
             error = "the chart rejects the release's values" if chart.version in rejected else ""
-            previews.append(ChartPreview(chart=chart, error=error, crds=tuple(new)))
+            stored = found.new_stored_versions.get(chart.version, {})
+            previews.append(
+                ChartPreview(chart=chart, error=error, crds=tuple(new), new_stored_versions=stored)
+            )
         return previews
 
     async def chart_crds(self, add_on: AddOnConfig, version: str) -> dict[str, dict[str, Any]]:

@@ -31,6 +31,8 @@ class SimAddOn:
     latest revision, and `helm.version` is the deployed version while that one is unfinished."""
     chart_crds: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """The CRDs that each chart version needs, and that Helm does not install."""
+    new_stored_versions: dict[str, dict[str, tuple[str, ...]]] = field(default_factory=dict)
+    """The value of `ChartPreview.new_stored_versions` for each chart version that has one."""
     crds: set[str] = field(default_factory=set)
     """The add-on's CRDs that exist in the cluster."""
     kube_versions: dict[str, str] = field(default_factory=dict)

@@ -10,11 +10,12 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from pawl.core.adapters.charts import cluster
+from pawl.core.adapters.charts.calico import separate_crds
 from pawl.core.adapters.charts.helm_cli import HelmCli, RenderedChart
 from pawl.core.adapters.charts.values import ChartSource, read_source, removed_values
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.helm import Release
-from pawl.core.adapters.kube.helm_manifests import object_names
+from pawl.core.adapters.kube.helm_manifests import objects_of
 from pawl.core.formats import crds
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.charts import ChartPreview, PlannedChart
@@ -69,9 +70,13 @@ class Previewer:
         self._deployed = self._previous = ChartSource(*deployed.chart_source())
         self._crds: dict[str, crds.Crd] = {}
         """The CRDs that earlier steps will have changed."""
-        self._templated = {name for _, _, name in object_names(deployed.manifest, [crds.KIND], "")}
-        """The CRDs in the release after the earlier steps. Helm does not check their ownership
-        annotations, which `kubectl replace` removes."""
+        self._templated = {
+            crd["metadata"].get("name"): [crd] for crd in objects_of(deployed.manifest, [crds.KIND])
+        }
+        """The CRDs in the release, as the deployed chart and the earlier steps define them. Helm
+        does not check their ownership annotations, which `kubectl replace` removes."""
+        self._irreversible: set[tuple[str, str]] = set()
+        """The CRDs and stored versions that earlier previews have reported."""
 
     async def preview(self, chart: PlannedChart) -> ChartPreview:
         result, previous = ChartPreview(chart=chart), self._previous
@@ -85,9 +90,12 @@ class Previewer:
                 rendered = await render(
                     self._helm, archive, apis, chart.kubernetes, self._kubernetes
                 )
+                rendered.crds |= await separate_crds(self._client, self._helm, chart)
                 result = await self._with_crds(result, rendered)
                 result = replace(result, missing_apis=self._missing_apis(chart, rendered, source))
+                earlier = {name: [*copies] for name, copies in self._templated.items()}
                 result = await self._with_templated_crds(result, rendered)
+                result = replace(result, new_stored_versions=self._new_stored_versions(earlier))
             # Only the server finds conflicts with existing objects, and only for its current state.
             is_next = previous is self._deployed and not (result.crds or result.missing_apis)
             if is_next and Minor.parse(chart.kubernetes) == Minor.parse(self._kubernetes):
@@ -95,6 +103,17 @@ class Previewer:
         except StepFailed as error:
             return replace(result, error=str(error))
         return result
+
+    def _new_stored_versions(
+        self, earlier: dict[str, list[crds.Crd]]
+    ) -> dict[str, tuple[str, ...]]:
+        found = {}
+        for name in sorted(earlier.keys() & self._crds.keys()):
+            lost = {v for old in earlier[name] for v in crds.lost_versions(self._crds[name], old)}
+            if new := sorted(v for v in lost if (name, v) not in self._irreversible):
+                found[name] = tuple(new)
+                self._irreversible.update((name, version) for version in new)
+        return found
 
     def _served(self, chart: PlannedChart) -> set[str]:
         built_in = (self._apis | chart.added_apis) - chart.removed_apis
@@ -142,7 +161,7 @@ class Previewer:
                 lost[name] = versions
             if live is None or crds.differs(live, new):
                 changed.append(name)
-            self._templated.add(name)
+            self._templated.setdefault(name, []).append(new)
             self._crds[name] = crds.after_update(live, new)
         provided = frozenset(api for crd in self._crds.values() for api in crds.apis(crd))
         return replace(

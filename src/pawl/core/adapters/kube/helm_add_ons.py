@@ -5,14 +5,17 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
+from anyio import to_thread
 from msgspec.structs import replace
 
 from pawl.core.adapters.kube import helm
 from pawl.core.adapters.kube.client import KubeClient
-from pawl.core.adapters.kube.helm_manifests import object_names
+from pawl.core.adapters.kube.helm_manifests import object_names, objects
 from pawl.core.adapters.kube.objects import WorkloadObject
 from pawl.core.adapters.kube.paths import object_path
 from pawl.core.adapters.kube.rollouts import as_add_on
+from pawl.core.formats import crds
+from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.add_ons import name_of, release_of
 from pawl.core.model.facts.images import version_of
 from pawl.core.model.facts.workloads import AddOn, HelmRelease
@@ -78,15 +81,35 @@ async def _read_stored(client: KubeClient, name: str, kinds: Collection[str]) ->
     metadata = stored.chart
     version = release_prefix(metadata.app_version)
     workloads = object_names(attempt.manifest, kinds, latest.namespace)
+    is_restorable = attempt is stored or await to_thread.run_sync(_adds_nothing, stored, attempt)
     return HelmRelease(
         chart=metadata.name,
         version=version,
-        revision=deployed.number if deployed.status == "deployed" else 0,
+        revision=deployed.number if deployed.status == "deployed" and is_restorable else 0,
         status=latest.status,
         attempted="" if latest.status == "deployed" else release_prefix(attempt.chart.app_version),
         workloads=tuple(map("/".join, workloads)),
         pins_image=bool(version) and _pins_image(decode_json(bytes(stored.values)), version),
     )
+
+
+def _adds_nothing(deployed: helm.Release, attempt: helm.Release) -> bool:
+    """Return whether the deployed revision has every object and CRD version of a later one.
+    `helm rollback` deletes the others, and any object can own a volume."""
+    try:
+        return _contents(attempt) <= _contents(deployed)
+    except (StepFailed, LookupError, TypeError):  # A manifest is malformed.
+        return False
+
+
+def _contents(revision: helm.Release) -> set[str]:
+    found = set()
+    for item in objects(revision.manifest):
+        name = f"{item['metadata'].get('namespace')}/{item['kind']}/{item['metadata'].get('name')}"
+        found.add(name)
+        if item["kind"] == crds.KIND:
+            found.update(f"{name}/{version['name']}" for version in item["spec"]["versions"])
+    return found
 
 
 def _combine(workload: str, release: HelmRelease, parts: Sequence[AddOn]) -> AddOn:

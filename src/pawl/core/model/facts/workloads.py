@@ -49,7 +49,8 @@ class HelmRelease(Fact, frozen=True, kw_only=True):
 
     Attributes:
         version: The application version of the deployed revision, or "" if it is unknown.
-        revision: The number of the deployed revision, or 0 if there is none.
+        revision: The number of the deployed revision, or 0 if there is none, or if
+            `helm rollback` to it would delete an object or a CRD's version.
         status: The status of the latest revision, such as "failed" or "pending-upgrade".
         attempted: The application version of the latest revision if it is unfinished, or "".
         owner: The GitOps tool that deploys the release, or "".

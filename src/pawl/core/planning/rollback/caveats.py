@@ -87,8 +87,8 @@ def _kept_versions(draft: Draft) -> Iterator[Finding]:
             continue
         if all((c.workload, c.installed) != (workload, running) for c in changes):
             why = "it was changed after the upgrade"
-        elif is_whole or oldest.is_irreversible:
-            why = "its vendor does not support a downgrade"
+        elif is_whole or any(c.is_irreversible for c in changes if c.workload == workload):
+            why = "it cannot be downgraded"
         else:
             why = "this partial rollback does not include it"
         yield kept(workload, running, oldest.previous, why)

@@ -143,6 +143,16 @@ def prepared(facts: Facts) -> Iterator[Finding]:
         if not rules.downgrade:
             message = f"cannot be downgraded ({rules.source}), so a rollback keeps its new version."
             yield finding("A013", subject, message, "Back up its data before the run.", warn=True)
+        for version, preview in schedule.previews.items() if rules.downgrade else ():
+            if stored := preview.new_stored_versions:
+                names = abbreviate([f"{crd} ({', '.join(stored[crd])})" for crd in stored])
+                message = (
+                    f"cannot be downgraded from {version}, so a rollback keeps that version. An "
+                    f"earlier chart lacks the new storage version of {names}."
+                )
+                yield finding(
+                    "A013", subject, message, "Back up its data before the run.", warn=True
+                )
         if found.helm and found.helm.pins_image:
             message = (
                 "has its image tag in its Helm values, so a new chart would run the old image."

@@ -48,8 +48,9 @@ class Facts:
     """The workers that have been removed from `state`."""
 
     def add_on_schedules(self) -> tuple[Schedule, ...]:
-        matrix = self.evidence.add_on_matrix if self.evidence else ()
-        return tuple(schedules(self.state, self.target, self.config, matrix))
+        known = self.evidence or PlanEvidence()
+        found = schedules(self.state, self.target, self.config, known.add_on_matrix)
+        return tuple(schedule.with_previews(known.charts) for schedule in found)
 
     def flags_at(self, host: str, component: str) -> str:
         """Return the "host:file" location of a component's flags, for `Finding.where`.

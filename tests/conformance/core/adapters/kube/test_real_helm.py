@@ -117,10 +117,11 @@ class Release:
 
     async def kill_upgrade(self) -> None:
         argv = [*with_version(self.config.command, "4.1.0"), f"--kubeconfig={self.api.kubeconfig}"]
-        async with await anyio.open_process([*argv, "--wait"]) as process:
-            while not (await self.read()).workloads:
-                assert process.returncode is None
-                await anyio.sleep(0.2)
+        async with await anyio.open_process([*argv, "--wait", "--debug"]) as process:
+            assert process.stderr
+            log = b""
+            while b"beginning wait" not in log:  # Helm has then applied all objects.
+                log += await process.stderr.receive()
             process.kill()
         assert await self.observe() == ("1.0.0", "pending-upgrade", "mine", "new")
 
@@ -179,22 +180,39 @@ async def test_release_keeps_its_values_through_upgrade_rollback_and_a_killed_he
     assert await release.observe() == AFTER
 
 
-async def test_remedies_end_a_pending_upgrade(release: Release) -> None:
-    def command(revision: int) -> list[str]:
-        remedy = unfinished_remedy(release.config.release, revision, is_pending=True)
-        return shlex.split(remedy.split("`")[1])
-
-    release.publish({}, {"templates/app.yaml": DEPLOYMENT})
+@pytest.mark.parametrize(
+    "added",
+    [
+        {},
+        {"templates/claim.yaml": CLAIM.replace(".Values.persistence", "true") % "data"},
+        {"templates/crd.yaml": crd("Lock", "v2 v1")},
+    ],
+)
+async def test_remedy_ends_a_pending_upgrade_and_keeps_its_data(
+    release: Release, added: dict[str, Any]
+) -> None:
+    old = {"templates/app.yaml": DEPLOYMENT}
+    old |= {"templates/crd.yaml": crd("Lock")} if "templates/crd.yaml" in added else {}
+    release.publish(old, old | added)
     await release.kill_upgrade()
-    release.helm(*command((await release.read()).revision)[1:])
-    assert await release.observe() == BEFORE
-
-    await release.kill_upgrade()
-    path, selector = f"/api/v1/namespaces/{release.namespace}/secrets", command(0)[-1]
-    for pending in await release.client.list_all(path, dict[str, Any], {"labelSelector": selector}):
-        await release.client.done("DELETE", f"{path}/{pending['metadata']['name']}", None)
-    await release.port.install(release.config, "4.1.0")
-    assert await release.observe() == AFTER
+    claims = f"/api/v1/namespaces/{release.namespace}/persistentvolumeclaims"
+    revision = (await release.read()).revision
+    remedy = unfinished_remedy(release.config.release, revision, is_pending=True)
+    program, *words = shlex.split(remedy.split("`")[1])
+    if program == "helm":
+        release.helm(*words)
+    else:
+        path, query = (
+            f"/api/v1/namespaces/{release.namespace}/secrets",
+            {"labelSelector": words[-1]},
+        )
+        for pending in await release.client.list_all(path, dict[str, Any], query):
+            await release.client.done("DELETE", f"{path}/{pending['metadata']['name']}", None)
+        await release.port.install(release.config, "4.1.0")
+    kept = await release.client.list_all(claims, dict[str, Any])
+    expected = [False] if "templates/claim.yaml" in added else []
+    assert ["deletionTimestamp" in claim["metadata"] for claim in kept] == expected
+    assert await release.observe() == (AFTER if added else BEFORE)
 
 
 @pytest.fixture
@@ -352,3 +370,44 @@ async def test_crds_are_applied_without_losing_a_version(release: Release) -> No
         await port.apply_crds(config, [crd("Pool", "v1")])
     pools = await release.get(f"{CRDS}/pools.example.com")
     assert [version["name"] for version in pools["spec"]["versions"]] == ["v2", "v1", "v1beta1"]
+
+
+async def test_preview_predicts_which_downgrade_the_api_server_rejects(release: Release) -> None:
+    versions = ("v1", "v1 v2", "v2 v1", "v2 v1")
+    release.publish(*({"templates/crd.yaml": crd("Order", each)} for each in versions))
+    previews = await release.preview("4.1.0", "4.2.0", "4.3.0")
+    assert [p.new_stored_versions for p in previews] == [{}, {"orders.example.com": ("v2",)}, {}]
+    for version in ("4.1.0", "4.0.0", "4.1.0", "4.2.0", "4.3.0", "4.2.0"):
+        await release.port.install(release.config, version)
+    with pytest.raises(StepFailed, match="stored version v2"):
+        await release.port.install(release.config, "4.0.0")
+
+
+async def test_crds_come_from_calicos_separate_chart(release: Release) -> None:
+    def publish(name: str, version: str, files: dict[str, Any]) -> None:
+        chart = {"apiVersion": "v2", "name": name, "version": version, "appVersion": version}
+        write_files(release.charts / version / name, files | {"Chart.yaml": chart})
+        release.helm("package", f"{version}/{name}")
+        release.helm("repo", "index", ".")
+        release.helm("repo", "add", "--force-update", "vendor", release.url)
+
+    port, config = release.port, replace(release.config, chart="vendor/tigera-operator")
+    mesh = {"apiVersion": "example.com/v1", "kind": "Mesh", "metadata": {"name": "default"}}
+    planned = [PlannedChart(version="v3.32.1", kubernetes=OLD)]
+    publish("tigera-operator", "v3.31.7", {"templates/demo.yaml": SETTINGS})
+    release.helm("install", "demo", config.chart, "--create-namespace")
+    publish("tigera-operator", "v3.32.1", {"templates/mesh.yaml": mesh})
+    (preview,) = await port.preview(config, planned)
+    assert "vendor/crd.projectcalico.org.v1, which the repository must also have" in preview.error
+
+    publish("crd.projectcalico.org.v1", "v3.32.1", {"templates/crd.yaml": crd("Mesh")})
+    (preview,) = await port.preview(config, planned)
+    assert (preview.error, preview.missing_apis) == ("", set())
+    assert preview.crds == ("meshs.example.com",)
+    await port.apply_crds(config, [*(await port.chart_crds(config, "v3.32.1")).values()])
+    for _ in range(600):
+        if await port.is_established("meshs.example.com"):
+            break
+        await anyio.sleep(0.1)
+    await port.install(config, "v3.32.1")
+    assert (await release.read()).version == "3.32.1"
