@@ -9,7 +9,7 @@ NO_CLUSTER = "/dev/null"
 """An empty kubeconfig. Without $KUBECONFIG, a child process would use ~/.kube/config."""
 IN_CLUSTER = "KUBERNETES_SERVICE_"
 """The prefix of the variables that select the cluster of the pod in which pawl runs."""
-_CLUSTER_OVERRIDES = ("HELM_KUBE", "K8S_AUTH_", "KUBERNETES_MASTER", IN_CLUSTER)
+_CLUSTER_OVERRIDES: tuple[str, ...] = ("HELM_KUBE", "K8S_AUTH_", "KUBERNETES_MASTER", IN_CLUSTER)
 """Prefixes of the variables with which Helm, Ansible and client-go select a server or a user."""
 _PROVIDER_SELECTORS = ("KUBE_CONFIG", "KUBE_CONFIG_PATH", "KUBE_CONFIG_PATHS", "KUBE_HOST")
 """The variables from which Terraform's kubernetes, helm and kubectl providers take a server."""
