@@ -9,13 +9,13 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from os import PathLike
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
 import msgspec
 from anyio import to_thread
 
 from pawl.core.adapters.charts import cluster
+from pawl.core.adapters.charts.calico import separate_crds
 from pawl.core.adapters.charts.helm_cli import HelmCli
 from pawl.core.adapters.charts.preview import Previewer, reading_chart, render
 from pawl.core.adapters.charts.values import read_source
@@ -29,6 +29,7 @@ from pawl.core.adapters.kube.pods import workload_of
 from pawl.core.adapters.kube.reader import WORKLOAD_KINDS
 from pawl.core.adapters.kube.rollouts import as_add_on
 from pawl.core.adapters.packs import commands
+from pawl.core.kubeconfig.private_files import private_directory
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.facts.charts import ChartPreview, PlannedChart
@@ -164,7 +165,9 @@ class LiveAddOns:
             with reading_chart():
                 archive = await cli.pull(version)
                 apis |= (await to_thread.run_sync(read_source, archive)).apis
-                return (await render(cli, archive, apis, kubernetes, kubernetes)).crds
+                rendered = await render(cli, archive, apis, kubernetes, kubernetes)
+                chart = PlannedChart(version=version, kubernetes=kubernetes)
+                return rendered.crds | await separate_crds(self._client, cli, chart)
 
     async def apply_crds(self, add_on: AddOnConfig, crds: Sequence[dict[str, Any]]) -> None:
         await cluster.apply_crds(self._client, add_on.release, crds)
@@ -230,8 +233,8 @@ class LiveAddOns:
             raise StepFailed(f"Helm release {add_on.release} does not exist.")
         deployed = await helm.fetch(self._client, helm.deployed_revision(revisions))
         values, run = decode_json(bytes(deployed.values)), partial(self._execute, add_on)
-        with TemporaryDirectory(prefix="pawl-helm-") as directory:
-            yield HelmCli(add_on, values, Path(directory), run), deployed
+        with private_directory("helm") as directory:
+            yield HelmCli(add_on, values, directory, run), deployed
 
     async def _execute(self, add_on: AddOnConfig, argv: Sequence[str]) -> CommandResult:
         result = await commands.run(
