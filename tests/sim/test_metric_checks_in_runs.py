@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import pairwise
+from math import inf
 
 import anyio
 import pytest
@@ -30,6 +31,7 @@ from pawl.core.model.events import (
     StepStarted,
     of_type,
 )
+from pawl.core.model.plan import Target
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.model.settings.policy import (
     LimitConfig,
@@ -67,7 +69,7 @@ async def evaluate_inline(sides: Sequence[MetricComparison]) -> tuple[MetricResu
 
 
 class MonitoredUpgrade:
-    """A rolling upgrade of nodes from 1.36 to 1.37 with metric checks enabled."""
+    """An upgrade from 1.36 to 1.37 with metric checks, of only the nodes or of a given cluster."""
 
     def __init__(
         self,
@@ -75,11 +77,14 @@ class MonitoredUpgrade:
         held: str = "",
         policy: PolicyConfig = POLICY,
         strategy: str = "in-place",
+        cluster: SimCluster | None = None,
     ) -> None:
-        self.cluster = SimCluster(workers=workers, policy=policy)
+        self.cluster = cluster or SimCluster(workers=workers, policy=policy)
         metrics = MetricsConfig(url="http://sim")
         self.cluster.config = replace(self.cluster.config, metrics=metrics)
-        target = replacing(prepare_node_upgrade(self.cluster), method=strategy)
+        target = Target(kubernetes="1.37.0")
+        if cluster is None:
+            target = replacing(prepare_node_upgrade(self.cluster), method=strategy)
         self.plan = build_plan(self.cluster, target)
         self.metrics = SimMetrics(self.cluster.world, "1.36.0")
         self.held = held
@@ -298,6 +303,71 @@ async def test_next_node_waits_while_the_monitoring_pod_is_rescheduled() -> None
         e for e in upgrade.events if isinstance(e, StepStarted) and "/upgrade/worker-3" in e.step
     )
     assert started.at > upgrade.metrics.back_at
+
+
+def disrupted(
+    upgrade: MonitoredUpgrade, is_down: Callable[[], bool], seconds: float
+) -> Callable[[float], float]:
+    """Return a metric that is 1 for `seconds` after each time that `is_down` holds, or else 0."""
+    world, times = upgrade.cluster.world, list[float]()
+
+    def poll() -> None:
+        if is_down():
+            times.append(world.now)
+        world.later(0.5, poll)
+
+    poll()
+    return lambda at: float(any(0 <= at - time < seconds for time in times))
+
+
+@pytest.mark.parametrize("seconds", [90, inf])
+def test_announced_api_outage_fails_a_limit_only_if_the_errors_continue(seconds: float) -> None:
+    @virtual
+    async def scenario() -> None:
+        cluster = SimCluster(kubeadm=True, etcd=1, control_planes=1, workers=2, policy=POLICY)
+        upgrade, world = MonitoredUpgrade(cluster=cluster), cluster.world
+        upgrade.metrics.api_errors = disrupted(
+            upgrade, lambda: not world.api_ready("cp-1"), seconds
+        )
+        result = await upgrade.run()
+        if seconds == inf:
+            assert "A metric check failed: api errors" in result.why
+            assert not {e.step for e in of_type(upgrade.events, StepDone)} & {*soaks(upgrade)}
+        else:
+            assert (result.outcome, upgrade.pauses) == ("done", [])
+
+    scenario()
+
+
+@pytest.mark.parametrize(("seconds", "outcome"), [(90, "done"), (inf, "paused")])
+def test_daemonset_may_restart_with_its_node_but_must_recover(seconds: float, outcome: str) -> None:
+    @virtual
+    async def scenario() -> None:
+        upgrade = MonitoredUpgrade(workers=2)
+        canary = upgrade.cluster.world.nodes["worker-1"]
+        restarts = disrupted(upgrade, lambda: canary.unschedulable, seconds)
+        upgrade.metrics.restarts = lambda node, at: restarts(at) if node == canary.name else 0.0
+        result = await upgrade.run()
+        assert result.outcome == outcome, result.why
+        assert ("restarts of shop/DaemonSet/web" in result.why) == (outcome == "paused")
+
+    scenario()
+
+
+@virtual
+async def test_existing_problem_is_remembered_if_prometheus_loses_its_data_in_a_drain() -> None:
+    upgrade = MonitoredUpgrade()
+    upgrade.metrics.api_errors = lambda at: 0.05
+
+    class MoveMonitoring(NoHook):
+        async def after(self, effect: Effect) -> None:
+            if effect.name == "cordon" and effect.target == "worker-2":
+                metrics = upgrade.metrics
+                metrics.back_at = metrics.oldest_sample = upgrade.cluster.world.now + 60.0
+
+    result = await upgrade.run(hook=MoveMonitoring())
+    assert upgrade.metrics.oldest_sample
+    assert (result.outcome, upgrade.pauses) == ("done", [])
 
 
 @virtual

@@ -56,12 +56,22 @@ class SimMetrics:
         self.takes = 0.0
         """Duration of a range query, in seconds."""
         self.queries = 0
+        self.oldest_sample = 0.0
+        """The server has lost its data from before this time."""
+        self.api_errors: Callable[[float], float | None] = lambda at: None
+        """Returns the error ratio of the API servers at a Unix time."""
+        self.restarts: Callable[[str, float], float] | None = None
+        """Returns the recent restarts of a node's pod at a Unix time. If this is set, the pods
+        outlast a kubelet upgrade, as those of a real DaemonSet do."""
         self._ran: dict[str, _PodLifetime] = {}
 
     def _pods(self) -> dict[str, _PodLifetime]:
         """Return all past and current pods by name. Upgrading a kubelet replaces its node's pod."""
         now = self.world.now
-        current = {f"web-{n.name}-{n.kubelet}": n for n in self.world.nodes.values()}
+        current = {
+            f"web-{n.name}-{self.old if self.restarts else n.kubelet}": n
+            for n in self.world.nodes.values()
+        }
         for name in self._ran.keys() - current.keys():
             if self._ran[name].until == math.inf:
                 self._ran[name] = replace(self._ran[name], until=now)
@@ -84,6 +94,8 @@ class SimMetrics:
             return 0.5 * (1 + _noise(pod, round(at)))
         if "kube_pod_status_ready" in query:
             return 0.0
+        if "restarts_total" in query and self.restarts:
+            return self.restarts(ran.node, at)
         return None
 
     async def range(self, query: str, start: float, end: float, step: float) -> tuple[Series, ...]:
@@ -93,6 +105,9 @@ class SimMetrics:
         self._raise_if_down()
         if self.empty:
             return ()
+        start = max(start, self.oldest_sample)
+        if "apiserver_request_total" in query:
+            return self._sample_series({}, start, end, step, self.api_errors)
         if "histogram_quantile(0.99, sum by (instance, le) (rate(etcd_disk_wal" in query:
             return self._sample_series({"instance": "etcd-1"}, start, end, step, lambda at: 0.01)
         series: list[Series] = []

@@ -81,10 +81,10 @@ def aggregate(gate: MetricCheck, values: Sequence[float]) -> float:
 
 def align_control(comparison: MetricComparison) -> MetricComparison:
     """Trim the control group's time series to the period in which the new nodes have samples."""
-    if comparison.control_type not in ("old nodes", "same age") or not comparison.treatment:
+    measured = [line for line in comparison.treatment if line.at]
+    if comparison.control_type not in ("old nodes", "same age") or not measured:
         return comparison
-    start = min(t.at[0] for t in comparison.treatment)
-    end = max(t.at[-1] for t in comparison.treatment)
+    start, end = min(t.at[0] for t in measured), max(t.at[-1] for t in measured)
     cut = [within(line, start, end) for line in comparison.control]
     return msgspec.structs.replace(comparison, control=tuple(line for line in cut if line.at))
 

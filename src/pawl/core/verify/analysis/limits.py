@@ -11,6 +11,8 @@ from pawl.core.verify.analysis.curve import downsample
 from pawl.core.verify.analysis.hypothesis import check_label
 from pawl.core.verify.analysis.series import Line, MetricComparison, pooled
 
+Period = tuple[float, float]
+"""A start and an end, as Unix times."""
 MIN_CONSECUTIVE_SAMPLES = 2
 """The number of consecutive samples that must violate a metric's threshold for its check to fail. A
 single sample may be a measurement glitch."""
@@ -40,18 +42,32 @@ def evaluate_limit(comparison: MetricComparison) -> MetricResult:
         if not reason:
             return _build_result(comparison, "fail", f"{message}.", line)
         known = known or f"{message}; {reason}, so it is not counted as a regression."
+    if comparison.is_recovering:
+        why = f"{check_label(comparison)} has not recovered from a planned restart yet."
+        return _build_result(comparison, "inconclusive", why, comparison.treatment[0])
     if known:
         return _build_result(comparison, "pass", known, comparison.treatment[0], known=True)
     if all(len(line.values) < MIN_CONSECUTIVE_SAMPLES for line in comparison.treatment):
         why = f"{check_label(comparison)}: {MIN_CONSECUTIVE_SAMPLES} samples are needed."
         return _build_result(comparison, "inconclusive", why, comparison.treatment[0])
     direction = -1 if gate.direction == "down" else 1
-    line = max(
-        comparison.treatment, key=lambda candidate: direction * _worst(gate, candidate.values)
-    )
+    measured = (line for line in comparison.treatment if line.values)
+    line = max(measured, key=lambda candidate: direction * _worst(gate, candidate.values))
     at_worst = format_value(_worst(gate, line.values), gate.unit)
     return _build_result(
         comparison, "pass", f"the worst value of {check_label(comparison)} is {at_worst}.", line
+    )
+
+
+def without_violations_during(gate: MetricCheck, line: Line, periods: Sequence[Period]) -> Line:
+    """Return a line without the samples that violate the check's limit in one of the periods."""
+    kept = [
+        (at, value)
+        for at, value in zip(line.at, line.values, strict=True)
+        if not (gate.violates_limit(value) and any(start <= at < end for start, end in periods))
+    ]
+    return Line(
+        subject=line.subject, at=tuple(t for t, _ in kept), values=tuple(v for _, v in kept)
     )
 
 

@@ -60,6 +60,11 @@ def pod_placements(
     )
 
 
+def stays_on_node(workload: str) -> bool:
+    """Return whether "namespace/Kind/name" is a DaemonSet or a node's static pods."""
+    return workload.split("/")[1] in ("DaemonSet", "Node")
+
+
 def workload_of(pod: str, labels: Mapping[str, str]) -> str:
     """Return a pod's workload, such as "Deployment/web", from its owner labels or its name."""
     kind, name = labels.get("created_by_kind", ""), labels.get("created_by_name", "")

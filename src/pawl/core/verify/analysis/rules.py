@@ -22,6 +22,7 @@ import msgspec
 from pawl.core.model.plural import counted
 from pawl.core.model.verification import MetricResult
 from pawl.core.verify.analysis.curve import downsample
+from pawl.core.verify.analysis.placement import stays_on_node
 from pawl.core.verify.analysis.series import Line, PodPlacement, Series, between
 
 VOLATILE_LABELS = frozenset(
@@ -157,11 +158,7 @@ class NodeAlertFilter:
         expected_until: Mapping[str, float],
     ) -> None:
         self._expected_until = expected_until
-        self._node_of = {
-            (p.namespace, p.pod): p.node
-            for p in pods
-            if p.workload.split("/")[1] in ("DaemonSet", "Node")
-        }
+        self._node_of = {(p.namespace, p.pod): p.node for p in pods if stays_on_node(p.workload)}
         existing = {*nodes, *(p.node for p in pods if p.until == math.inf)}
         self._settled_at = dict.fromkeys((p.node for p in pods), math.inf)
         for p in pods:

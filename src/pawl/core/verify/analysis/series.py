@@ -83,7 +83,8 @@ class MetricComparison(msgspec.Struct, frozen=True, kw_only=True):
     """The data that one metric check compares for a workload, the nodes, or the whole cluster.
 
     `treatment` holds the series of new nodes. `before` holds the baseline from before the upgrade,
-    which is used to recognize existing problems.
+    which is used to recognize existing problems. `is_recovering` means that the latest sample of a
+    limit check violates the limit because of a restart by pawl.
     """
 
     check: MetricCheck
@@ -92,6 +93,7 @@ class MetricComparison(msgspec.Struct, frozen=True, kw_only=True):
     control: tuple[Line, ...] = ()
     control_type: Control = "none"
     before: tuple[Line, ...] = ()
+    is_recovering: bool = False
 
 
 def finite(at: Iterable[float], values: Iterable[float]) -> tuple[tuple[float, ...], ...]:

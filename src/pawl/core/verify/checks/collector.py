@@ -7,7 +7,7 @@ not change, so it is queried once and cached.
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import anyio
 import msgspec
@@ -18,7 +18,8 @@ from pawl.core.model.verification import MetricResult
 from pawl.core.ports.metrics import Metrics
 from pawl.core.verify.analysis.checks import LAG_STEPS, MAX_LOOKBACK_SECONDS, WINDOW, MetricCheck
 from pawl.core.verify.analysis.hypothesis import MIN_SAMPLES, align_control
-from pawl.core.verify.analysis.placement import pod_placements
+from pawl.core.verify.analysis.limits import Period, without_violations_during
+from pawl.core.verify.analysis.placement import pod_placements, stays_on_node
 from pawl.core.verify.analysis.promql import add_matchers
 from pawl.core.verify.analysis.rules import NodeAlertFilter, Rule, evaluate_rule
 from pawl.core.verify.analysis.series import (
@@ -73,6 +74,9 @@ class ComparisonScope(msgspec.Struct, frozen=True, kw_only=True):
         alerts_expected_until: Until when alerts about a host are expected, keyed by name and
             address. The value is infinity while a step is changing the host.
         upgraded_at: When each node that was upgraded in place got its new version.
+        api_outages: The periods of the steps for which the plan announces an API outage.
+        restarts: The periods of the steps that restart components, keyed by host and node name.
+            An unfinished step has no end.
     """
 
     new: frozenset[str]
@@ -82,6 +86,8 @@ class ComparisonScope(msgspec.Struct, frozen=True, kw_only=True):
     now: float
     alerts_expected_until: dict[str, float] = {}
     upgraded_at: dict[str, float] = {}
+    api_outages: Sequence[Period] = ()
+    restarts: Mapping[str, Sequence[Period]] = {}
 
 
 class CollectedMetrics(msgspec.Struct, frozen=True, kw_only=True):
@@ -119,6 +125,9 @@ class MetricsCollector:
         self._weeks: dict[tuple[str, float], dict[str, tuple[Line, ...]]] = {}
         """The cached metrics of each workload or other group from an earlier week, keyed by check
         name and start time."""
+        self._baselines: dict[str, tuple[float, dict[str, tuple[Line, ...]]]] = {}
+        """The end of each check's baseline, and its lines by group. A Prometheus without a
+        persistent volume loses this data when its node is drained."""
         self._limiter = anyio.CapacityLimiter(MAX_CONCURRENT_QUERIES)
 
     @property
@@ -257,6 +266,9 @@ class MetricsCollector:
         groups = self._group_series(gate, current, split)
         unsplit = NodeSplit(new=all_nodes, old=frozenset(), placements=pods)
         before = {g: lines for g, (lines, _) in self._group_series(gate, past, unsplit).items()}
+        ended, remembered = self._baselines.get(gate.name, (None, {}))
+        before |= remembered if ended == scope.begun else {}
+        self._baselines[gate.name] = scope.begun, before
         if not groups and not before:
             return [MetricComparison(check=gate, group=CLUSTER_GROUP)]
         # A replaced member gets a new `instance` label, so a cluster-wide metric counts as missing
@@ -275,12 +287,41 @@ class MetricsCollector:
                 control_type="old nodes" if control else "none",
                 before=before.get(group, ()),
             )
-            if gate.kind == "trend" and treated:
+            if gate.kind == "limit":
+                comparison = self._without_planned_restarts(comparison, scope)
+            elif gate.kind == "trend" and treated:
                 comparison = await self._with_same_age_control(comparison, query, scope, pods)
             elif gate.kind == "compare" and treated and not _has_concurrent_control(comparison):
                 comparison = await self._with_weekly_control(comparison, query, scope)
             comparisons.append(comparison)
         return comparisons
+
+    def _without_planned_restarts(
+        self, comparison: MetricComparison, scope: ComparisonScope
+    ) -> MetricComparison:
+        """Remove the violations of a limit that the run's own restarts explain.
+
+        An API outage can affect any metric. A host's restart affects the pods that a drain leaves
+        on it. After the step, they have as long to recover as a new pod has to warm up.
+        """
+        gate, grace = comparison.check, self.warm_up + self._config.rate_window
+        restarts = scope.restarts if gate.by == "pod" and stays_on_node(comparison.group) else {}
+
+        def filtered(line: Line) -> Line:
+            steps = (*scope.api_outages, *restarts.get(line.subject, ()))
+            return without_violations_during(gate, line, [(a, b + grace) for a, b in steps])
+
+        treatment = tuple(map(filtered, comparison.treatment))
+        recent = scope.now - LAG_STEPS * self._config.step
+        return msgspec.structs.replace(
+            comparison,
+            treatment=treatment,
+            control=tuple(map(filtered, comparison.control)),
+            is_recovering=any(
+                line != kept and line.at[-1] >= recent and gate.violates_limit(line.values[-1])
+                for line, kept in zip(comparison.treatment, treatment, strict=True)
+            ),
+        )
 
     def _group_series(
         self, gate: MetricCheck, series: Sequence[Series], split: NodeSplit

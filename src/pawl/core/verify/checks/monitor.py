@@ -42,6 +42,7 @@ from pawl.core.ports.journal import RunLog
 from pawl.core.preflight.versions import version_of
 from pawl.core.verify.analysis.checks import MAX_LOOKBACK_SECONDS
 from pawl.core.verify.analysis.evaluation import evaluate_checks
+from pawl.core.verify.analysis.limits import Period
 from pawl.core.verify.analysis.results import summarize_results
 from pawl.core.verify.analysis.rules import ALERT_GRACE_SECONDS
 from pawl.core.verify.analysis.series import MetricComparison
@@ -264,6 +265,7 @@ class MetricCheckMonitor:
                 for name in step.action.affected_hosts:
                     until[name] = max(until.get(name, 0.0), ended + ALERT_GRACE_SECONDS)
         until |= dict.fromkeys(self._active_hosts(), math.inf)
+        api_outages, restarts = planned_restarts(self._plan, run_state, state)
         return ComparisonScope(
             new=new,
             old=old,
@@ -272,6 +274,8 @@ class MetricCheckMonitor:
             now=now,
             alerts_expected_until=alert_grace_deadlines(state, until),
             upgraded_at=in_place_upgrade_times(self._plan, run_state),
+            api_outages=api_outages,
+            restarts=restarts,
         )
 
 
@@ -319,6 +323,24 @@ def in_place_upgrade_times(plan: Plan, run_state: RunState) -> dict[str, float]:
         if isinstance(step.action, UpgradeNode)
         and (ended := run_state.step(step.id).ended_at) is not None
     }
+
+
+def planned_restarts(
+    plan: Plan, run_state: RunState, state: ClusterState
+) -> tuple[list[Period], dict[str, list[Period]]]:
+    """Return the `api_outages` and the `restarts` of a `ComparisonScope`."""
+    api_outages: list[Period] = []
+    restarts: dict[str, list[Period]] = {}
+    for step in plan.steps:
+        progress = run_state.step(step.id)
+        if step.action.NON_DISRUPTIVE or progress.first_started_at is None:
+            continue
+        period = progress.first_started_at, (progress.done and progress.ended_at) or math.inf
+        if step.id in plan.api_downtime:
+            api_outages.append(period)
+        for name in with_addresses(state, set(step.action.affected_hosts)):
+            restarts.setdefault(name, []).append(period)
+    return api_outages, restarts
 
 
 def alert_grace_deadlines(state: ClusterState, until: Mapping[str, float]) -> dict[str, float]:
