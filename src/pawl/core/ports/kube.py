@@ -37,6 +37,8 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     owner: str = ""
     mirror: bool = False
     ready: bool = False
+    ready_since: float | None = None
+    """The Unix time at which a Ready pod last became Ready, by its node's clock, if it is known."""
     pending: bool = False
     """Whether some containers have not started yet, for example because an image is missing."""
     terminating: bool = False

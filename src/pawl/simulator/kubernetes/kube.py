@@ -226,6 +226,7 @@ def _pod(p: SimPod, world: World) -> Pod:
         node=p.node,
         owner=p.owner,
         ready=p.ready_at <= world.now,
+        ready_since=p.ready_at if p.ready_at <= world.now else None,
         pending=p.ready_at > world.now and not p.running,
         terminating=p.ends_at is not None,
         priority=p.priority,

@@ -8,7 +8,8 @@ from pawl.core.adapters.kube.client import KubeRefused
 from pawl.core.adapters.kube.objects import Cause, Details, Failure
 from pawl.core.adapters.kube.pods import pod_of
 from pawl.core.adapters.kube.port import _eviction_result
-from pawl.core.model.kube.api_pods import MovingPod, ReadyPart
+from pawl.core.model.kube.api_common import ConditionPart
+from pawl.core.model.kube.api_pods import MovingPod, PodStatusPart
 
 OTHER = "Precondition failed: UID in precondition: a, UID in object meta: b"
 TWO = "This pod has more than one PodDisruptionBudget, which the eviction subresource refuses"
@@ -47,5 +48,20 @@ def test_pod_in_terminating_namespace_is_waited_for() -> None:
 def test_pending_pod_is_distinguished_from_unready_pod(phase: str, pending: bool) -> None:
     """A Job pod with one finished container is still running, so pawl must not suggest deleting
     it."""
-    found = pod_of(MovingPod(status=ReadyPart(phase=phase)))
+    found = pod_of(MovingPod(status=PodStatusPart(phase=phase)))
     assert (found.ready, found.pending) == (False, pending)
+
+
+@pytest.mark.parametrize(
+    ("status", "changed", "since"),
+    [
+        ("True", "1970-01-01T00:01:00Z", 60.0),
+        ("False", "1970-01-01T00:01:00Z", None),
+        ("True", "99999-01-01T00:00:00Z", None),
+    ],
+)
+def test_only_a_ready_pod_with_a_valid_condition_has_a_ready_time(
+    status: str, changed: str, since: float | None
+) -> None:
+    conditions = (ConditionPart(type="Ready", status=status, changed=changed),)
+    assert pod_of(MovingPod(status=PodStatusPart(conditions=conditions))).ready_since == since

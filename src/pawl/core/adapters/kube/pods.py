@@ -38,6 +38,8 @@ def pod_of(pod: MovingPod) -> Pod:
     cpu, memory, _, _ = pod_requests(pod.spec)
     containers = (*(pod.status.containers or ()), *(pod.status.inits or ()))
     waiting = (c.state.waiting.reason for c in containers if c.state and c.state.waiting)
+    conditions = pod.status.conditions or ()
+    ready_times = (c.changed for c in conditions if (c.type, c.status) == ("Ready", "True"))
     return Pod(
         namespace=pod.metadata.namespace,
         name=pod.metadata.name,
@@ -46,6 +48,7 @@ def pod_of(pod: MovingPod) -> Pod:
         owner=f"{owner.kind}/{owner.name}" if owner else "",
         mirror=pod.metadata.is_mirror_pod,
         ready=pod.status.ready,
+        ready_since=_unix_time(next(ready_times, None)),
         pending=pod.status.phase == "Pending",
         terminating=pod.metadata.deleted is not None,
         finished=pod.status.finished or pod.metadata.is_pawl_test,
@@ -70,12 +73,17 @@ def _repeated_crash_time(container: ContainerStatusPart) -> float | None:
     last = container.last_state.terminated if container.last_state else None
     if last is None or container.restart_count < 2:
         return None
-    try:
-        started = datetime.fromisoformat(last.started_at or "").timestamp()
-        finished = datetime.fromisoformat(last.finished_at or "").timestamp()
-    except (ValueError, OverflowError):
+    started, finished = _unix_time(last.started_at), _unix_time(last.finished_at)
+    if started is None or finished is None:
         return None
     return finished if finished - started < CRASH_LOOP_SECONDS else None
+
+
+def _unix_time(text: str | None) -> float | None:
+    try:
+        return datetime.fromisoformat(text).timestamp() if text else None
+    except (ValueError, OverflowError):
+        return None
 
 
 def node_of(node: NodePart) -> WatchedNode:

@@ -303,7 +303,7 @@ class PlacedPod(ApiStruct, frozen=True, kw_only=True):
 class MovingPod(ApiStruct, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: PodResourcesPart = PodResourcesPart()
-    status: ReadyPart = ReadyPart()
+    status: PodStatusPart = PodStatusPart()
 
 
 class PodPart(ApiStruct, frozen=True, kw_only=True):

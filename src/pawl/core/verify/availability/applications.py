@@ -62,6 +62,7 @@ class Availability(msgspec.Struct, frozen=True, kw_only=True):
         healthy: The number of replicas that are Ready and not in a crash loop, or are excused.
         stable: The number of Ready replicas that have not been in a crash loop recently.
         is_down: Whether no replica is Ready.
+        up_since: The Unix time since which some pod has been Ready, or infinity if it is unknown.
         has_failed: Whether a replica has crashed or stopped working, as opposed to still starting.
         is_daemonset: Whether all replicas belong to DaemonSets.
         unready_since: The monotonic time since which the longest unready pod has been unready, if
@@ -78,6 +79,7 @@ class Availability(msgspec.Struct, frozen=True, kw_only=True):
     healthy: int = 0
     stable: int = 0
     is_down: bool = False
+    up_since: float = inf
     has_failed: bool = False
     is_daemonset: bool = False
     unready_since: float = -inf
@@ -333,6 +335,7 @@ class Applications:
             healthy=len(ready) - relapsing + (excused if ready else 0),
             stable=len(ready) - _crashed_since(ready, run.unix_time - CRASH_LOOP_SECONDS),
             is_down=not ready,
+            up_since=min((p.ready_since or inf for p in ready), default=inf),
             has_failed=bool(failed or (crashing and not drained_from)),
             is_daemonset=is_daemonset,
             unready_since=unready_since
@@ -361,7 +364,10 @@ class Applications:
         backends = [b for w in workloads if (b := self._workload(w, run)).desired]
         if ready:
             is_stable = any(b.stable for b in backends) or not any(ready)
-            return Availability(desired=1, healthy=1, stable=int(is_stable), workloads=workloads)
+            up_since = min((b.up_since for b in backends), default=inf)
+            return Availability(
+                desired=1, healthy=1, stable=int(is_stable), up_since=up_since, workloads=workloads
+            )
         since = self._empty_since.setdefault(name, run.now)
         drained_from = frozenset().union(*(b.drained_from for b in backends))
         is_scaled_down = not drained_from and any(self._is_scaled_down(w, since) for w in workloads)
@@ -422,7 +428,7 @@ class Applications:
             return Availability()
         backend = self._service(api.service, run)
         if not api.problem:
-            return Availability(desired=1, healthy=1, stable=1)
+            return Availability(desired=1, healthy=1, stable=1, up_since=backend.up_since)
         if not backend.desired and self._backends.get(api.service):
             return backend  # Its workload was deleted or scaled to zero.
         return replace(

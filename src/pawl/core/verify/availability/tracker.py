@@ -194,7 +194,10 @@ class Tracker:
         elif outage is None:
             return None
         else:
-            outage = replace(outage, ended=max(outage.started, run.unix_time))
+            # An earlier process can leave an outage open for days, until the next window.
+            is_backdated = self._is_first_update and outage.started < state.up_since < run.unix_time
+            ended = state.up_since if is_backdated else max(outage.started, run.unix_time)
+            outage = replace(outage, ended=ended)
             # The deletion of a namespace removes the pods before their controllers (KEP-5080).
             if not state.desired and run.unix_time - outage.started < OUTAGE_SECONDS:
                 outage = replace(outage, expected="it was being deleted or scaled down")
