@@ -216,6 +216,13 @@ SHARDS = {
         newest=False,
         covers=("flannel",),
     ),
+    "runbook": Tier(
+        "A kubeadm upgrade with prometheus-operator, Chaos Mesh, Redis clients and a "
+        "maintenance window",
+        exclusive_labs=_labs("runbook_upgrade"),
+        artifacts="cluster",
+        newest=False,
+    ),
     "cilium": Tier(
         "Helm upgrades and a rollback of Cilium without kube-proxy, and a kubeadm upgrade",
         exclusive_labs=_labs("cilium"),

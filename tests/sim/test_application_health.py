@@ -274,6 +274,20 @@ async def test_only_an_acceptance_with_a_reason_continues_a_run() -> None:
 
 
 @virtual
+async def test_pods_that_are_killed_and_replaced_during_a_soak_are_not_a_regression() -> None:
+    app = Deployment("dev", "app", replicas=3, starts=20.0)
+    cluster = cluster_with(app)
+    pods, killed = cluster.world.pods, list[str]()
+
+    def kill() -> None:
+        killed.extend(pod.uid for pod in pods.pods_of(app)[:2] if pods.end(pod.uid))
+
+    result = await run_with(cluster, build_plan(cluster, prepare_node_upgrade(cluster)), kill)
+    assert (result.outcome, len(killed)) == ("done", 2)
+    assert outages(cluster.journal.events(RUN)) == []
+
+
+@virtual
 async def test_regression_does_not_block_an_abort() -> None:
     cluster = cluster_with()
     plan = build_plan(cluster, prepare_node_upgrade(cluster))

@@ -1,4 +1,4 @@
-"""Downloads and caches the third-party software of the `verification` shard."""
+"""Downloads and caches the third-party software that tests run."""
 
 from __future__ import annotations
 
@@ -14,12 +14,8 @@ from lab.artifacts import lab_store
 from lab.sources.conda import CondaForge
 from lab.sources.gobuild import GoModules
 from lab.sources.gomodule import pinned_go_mod
+from lab.sources.operators import CHAOS_MESH, CHAOS_MESH_API
 from pawl.core.adapters.files import cache_home, flock
-
-CHAOS_MESH = ("github.com/chaos-mesh/chaos-mesh", "v0.9.1-0.20260902003049-47411975a8cb")
-"""A commit of Chaos Mesh 2. Its module path lacks /v2, so Go cannot select its release tags."""
-_CHAOS_MESH_API = "v0.0.0-20260906172039-d70b66ad97ac"
-"""A version of the separate `api` module that is compatible with that commit."""
 
 
 def conda_package(name: str, version: str) -> Path:
@@ -51,8 +47,7 @@ def chaos_controller_manager() -> Path:
         go = await GoModules(work, go_cache=os.environ.get("PAWL_GO_CACHE", "")).toolchain(work)
         path = await go.run("list", "-m", "-f", "{{.GoMod}}", f"{module}@{version}")
         upstream = await anyio.Path(path.strip()).read_text()
-        api = f"{module}/api => {module}/api {_CHAOS_MESH_API}"
-        (work / "go.mod").write_text(pinned_go_mod(upstream, {module: version}, api))
+        (work / "go.mod").write_text(pinned_go_mod(upstream, {module: version}, CHAOS_MESH_API))
         flags = ("-mod=mod", "-buildvcs=false", "-gcflags=all=-dwarf=false -N -l")
         await go.run("build", *flags, "-o", "binary", f"{module}/cmd/chaos-controller-manager")
         return work / "binary"

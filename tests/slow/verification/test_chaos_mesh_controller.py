@@ -15,11 +15,12 @@ from pathlib import Path
 import pytest
 import yaml
 
+from lab.sources.operators import CHAOS_MESH
 from support.binaries import binaries
 from support.kube_apiserver import Api, api_server, install_crds
 from support.pki import Authority
 from support.ports import free_ports
-from support.third_party import CHAOS_MESH, chaos_controller_manager, go_module_directory
+from support.third_party import chaos_controller_manager, go_module_directory
 from support.versions import OLD
 
 pytestmark = pytest.mark.full

@@ -16,6 +16,7 @@ import msgspec
 import pytest
 import yaml
 
+from lab.sources.operators import CHAOS_MESH, OPERATOR
 from pawl.core.adapters.kube import KubeClient
 from pawl.core.adapters.packs.chaos_mesh import WAIT_SECONDS, ChaosMeshExperiment, Manifest
 from pawl.core.model.errors import Unreachable
@@ -24,11 +25,10 @@ from pawl.core.verify.analysis.pack import Check, CommandResult, Pack
 from pawl.core.verify.checks.pack_runner import PackRunner
 from support.kube_apiserver import Api, api_server, install_crds, read_crd
 from support.paths import ROOT
-from support.third_party import CHAOS_MESH, go_module_directory
+from support.third_party import go_module_directory
 
 pytestmark = [pytest.mark.full, pytest.mark.anyio]
 
-OPERATOR = ("github.com/prometheus-operator/prometheus-operator", "v0.88.0")
 EXPERIMENTS = "/apis/chaos-mesh.org/v1alpha1/namespaces/default/podchaos"
 SPEC = {"action": "pod-failure", "mode": "all", "selector": {"labelSelectors": {"app": "web"}}}
 MANIFEST = {"apiVersion": "chaos-mesh.org/v1alpha1", "kind": "PodChaos", "spec": SPEC}

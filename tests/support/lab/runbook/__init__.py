@@ -1,0 +1,1 @@
+"""The cluster and the observers of the `runbook` shard."""
