@@ -277,6 +277,28 @@ async def test_deployment_that_was_scaled_down_to_one_pod_is_restarted_and_journ
     assert any("a rolling restart, which differs from the plan" in why for why in waits)
 
 
+@pytest.mark.parametrize("tolerant", [True, False])
+@virtual
+async def test_last_pod_after_a_scale_down_stays_only_if_it_tolerates_the_cordon(
+    tolerant: bool,
+) -> None:
+    """The Tigera operator scales Typha to one replica while only two nodes are schedulable."""
+    typha = Deployment("net", "typha", 2, service=True, operator="Calico/a", tolerant=tolerant)
+    cluster = cluster_with(typha)
+    pods, plan = cluster.world.pods, plan_of(cluster)
+    kept, surplus = pods.pods_of(typha)
+
+    def scale_down(_: World) -> None:
+        typha.replicas = 1
+        del pods.pods[surplus.uid]
+
+    kept.node, surplus.node = WORKERS[:2]
+    cluster.world.on("after", "cordon", kept.node, scale_down)
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cluster.world.violations) == ("done" if tolerant else "paused", [])
+    assert (pods.pods_of(typha), times(cluster, "evict")) == ([kept], [])
+
+
 @pytest.mark.parametrize("switches", [True, False])
 @virtual
 async def test_operator_moves_after_the_switchover_that_the_cordon_starts(switches: bool) -> None:

@@ -111,6 +111,8 @@ class _Drain:
         self.ctx, self.node, self.order, self.node_returns = ctx, node, order, node_returns
         self.seen_uids: set[str] = set()
         """The UIDs of all pods that this drain has had to move off the node."""
+        self.kept_uids: set[str] = set()
+        """The pods that tolerate the cordon and stay, because their eviction would be downtime."""
         self.next_try: dict[str, float] = {}
         self.retry_delays: dict[str, float] = {}
         self.blocking_pdbs: dict[str, str] = {}
@@ -181,6 +183,8 @@ class _Drain:
         That includes a replacement pod that bypassed the cordon, with a toleration or with
         `nodeName` in its template, because its own replacement would start here too.
         """
+        if p.uid in self.kept_uids:
+            return True
         bypasses = p.tolerates_cordon or (self.node_returns and self.order.of(p).pinned)
         return p.stays_on_node or (
             bypasses and bool(self.seen_uids) and p.uid not in self.seen_uids
@@ -355,6 +359,11 @@ class _Drain:
         if settings.must_stay_up and (
             role := unavailable_pods.describe_last_pod(self.ctx, p, status)
         ):
+            if p.tolerates_cordon and self.node_returns and status.desired == 1:
+                # The cordon itself can cause a scale-down, as it does for Calico's Typha. The plan
+                # has announced that this workload may run on a drained node (PAWL-W125).
+                self.kept_uids.add(p.uid)
+                return f"pod {p.name} is {role} and tolerates the cordon, so it stays on the node"
             why = (
                 f"{p.name} is {role}, and the plan announces no downtime for it. "
                 f"{status.pending or settings.why}"
