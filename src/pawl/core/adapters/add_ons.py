@@ -143,6 +143,10 @@ class LiveAddOns:
             return
         async with self._helm(add_on) as (cli, deployed):
             manifest = await cli.dry_run(version)
+            # Server-side apply fails halfway if an operator has changed a field of the release, and
+            # the dry run does not show that. `--force-conflicts` would discard the change.
+            if deployed.apply_method == "ssa" and await cli.has_server_side_apply():
+                argv += ("--server-side=false",)
         if not dry_run:
             namespace = add_on.release.partition("/")[0]
             await cluster.protect_data(self._client, namespace, deployed.manifest, manifest)

@@ -88,6 +88,10 @@ class HelmCli:
         except msgspec.DecodeError:
             raise StepFailed("the output of Helm's dry run is not valid") from None
 
+    async def has_server_side_apply(self) -> bool:
+        """Return whether `helm upgrade` has the flag `--server-side`, which Helm 4 added."""
+        return "--server-side" in await self._output("helm", "upgrade", "--help")
+
     async def _output(self, *argv: str) -> str:
         result = await self.run(argv)
         if result.code != 0:

@@ -78,6 +78,8 @@ class Release(msgspec.Struct):
     values: msgspec.Raw = msgspec.field(name="config", default=msgspec.Raw(b"null"))
     manifest: str = ""
     hooks: tuple[_Hook, ...] | None = None
+    apply_method: str = ""
+    """Helm 4 stores "ssa" for server-side apply, and then uses that for the next revision too."""
 
     @property
     def chart(self) -> Chart:

@@ -132,11 +132,18 @@ def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
         yield server
 
 
+@pytest.fixture(scope="module")
+def helm_paths() -> dict[int, str]:
+    """Return the directory of Helm by major version. A download cannot start in an event loop."""
+    versions = {3: "3.14.4", 4: "4.2.0"}
+    return {n: str(conda_package("kubernetes-helm", v) / "bin") for n, v in versions.items()}
+
+
 @pytest.fixture
 async def release(
-    api: Api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    api: Api, helm_paths: dict[int, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[Release]:
-    monkeypatch.setenv("PATH", str(conda_package("kubernetes-helm", "3.14.4") / "bin"), os.pathsep)
+    monkeypatch.setenv("PATH", helm_paths[3], os.pathsep)
     for name in ("HELM_CONFIG_HOME", "HELM_CACHE_HOME", "HELM_DATA_HOME", "KUBECACHEDIR"):
         monkeypatch.setenv(name, str(tmp_path / "helm"))
     write_atomic(tmp_path / "kubeconfig", extract_context([api.kubeconfig]))
@@ -276,6 +283,25 @@ async def test_tenant_cannot_set_the_version_of_a_release(release: Release) -> N
         await release.client.done("POST", f"/apis/apps/v1/namespaces/{namespace}/deployments", body)
     helm = await release.read()
     assert (helm.version, helm.owner, helm.workloads) == ("1.0.0", "", ())
+
+
+@pytest.mark.parametrize("major", [3, 4])
+async def test_helm_4_release_keeps_the_fields_that_an_operator_changed(
+    major: int, release: Release, helm_paths: dict[int, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The Tigera operator adds defaults to the IP pools in its chart's Installation."""
+    name = f"Operand{major}"
+    operand = {"apiVersion": "example.com/v1", "kind": name, "metadata": {"name": "x"}, "a": "1"}
+    files = {"crds/a.yaml": crd(name), "templates/operand.yaml": operand}
+    monkeypatch.setenv("PATH", helm_paths[4], os.pathsep)
+    release.publish(files, files)
+    path = f"/apis/example.com/v1/{name.lower()}s/x"
+    await release.client.done("PATCH", path, {"a": "2"}, patch=True)
+
+    monkeypatch.setenv("PATH", helm_paths[major], os.pathsep)
+    await release.port.install(release.config, "4.1.0")
+    assert await release.observe() == AFTER
+    assert (await release.get(path))["a"] == "2"
 
 
 async def test_preview_reports_why_helm_would_fail(release: Release) -> None:
