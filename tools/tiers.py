@@ -223,6 +223,14 @@ SHARDS = {
         newest=False,
         covers=("Cilium without kube-proxy",),
     ),
+    "calico": Tier(
+        "A Helm upgrade of Calico's operator, and a kubeadm upgrade and its rollback with a "
+        "default-deny policy",
+        exclusive_labs=_labs("calico"),
+        artifacts="cluster",
+        newest=False,
+        covers=("Calico",),
+    ),
     "kubespray": Tier(
         "An upgrade of a cluster that Kubespray installed, after which `cluster.yml` reverts "
         "nothing",

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import json
-import os
-import threading
 from collections.abc import Iterator
 from functools import partial
-from http.server import HTTPServer, SimpleHTTPRequestHandler
 from pathlib import Path
 
 import pytest
 
 from lab.kubeadm.releases import plan_options
 from lab.roles.load_balancer import NODE_PORTS
+from support.lab.chart_cluster import chart_repository, provided_files
 from support.lab.cilium import Cilium
 from support.lab.discovery import initialized_pawl
 from support.lab.ecosystem.clients import Request, http_get, succeeds, traffic
@@ -30,20 +28,13 @@ RUN_SECONDS = 3600
 
 @pytest.fixture(scope="module")
 def cluster(lab_maker: LabMaker, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cilium]:
-    files = Path(os.environ.get("PAWL_TEST_CILIUM", "")).resolve()
-    assert (files / "images.tar").is_file(), "Set PAWL_TEST_CILIUM (see CONTRIBUTING.md)."
+    files = provided_files("PAWL_TEST_CILIUM")
     lab = lab_maker("cilium", layout="kubeadm", kubernetes=OLD, workers=len(WORKERS))
     directory = tmp_path_factory.mktemp("cilium")
-    handler = partial(SimpleHTTPRequestHandler, directory=str(directory / "charts"))
-    with HTTPServer(("127.0.0.1", 0), handler) as server, pytest.MonkeyPatch.context() as patch:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        patch.setenv("PATH", str(files), prepend=os.pathsep)
-        for name in ("CONFIG", "CACHE", "DATA"):
-            patch.setenv(f"HELM_{name}_HOME", str(directory / "helm"))
-        cluster = Cilium(lab, directory, files, f"http://127.0.0.1:{server.server_port}")
+    with chart_repository(files, directory) as url:
+        cluster = Cilium(lab, directory, files, url)
         cluster.install()
         yield cluster
-        server.shutdown()
 
 
 @pytest.fixture(scope="module")

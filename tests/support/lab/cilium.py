@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import json
-import shutil
-from pathlib import Path
 from typing import Any
 
-from lab.cluster import Lab
-from lab.shell import run
-from support.lab.ecosystem.cluster import NODES, START_SECONDS, ApplicationCluster
+from support.lab.chart_cluster import ChartCluster
+from support.lab.ecosystem.cluster import NODES
 from support.lab.health import wait_until_healthy
 
 # The two checks protect the host. Cilium sets a kernel parameter that only a reboot resets, and
@@ -33,32 +29,8 @@ _CAPABILITIES = [
 """The chart's default without SYS_MODULE and SYS_RESOURCE, which some test hosts deny."""
 
 
-class Cilium(ApplicationCluster):
-    """The cluster and its chart repository, which the caller serves from `repository` at `url`."""
-
-    def __init__(self, lab: Lab, directory: Path, files: Path, url: str) -> None:
-        super().__init__(lab, directory)
-        self._files, self._url = files, url
-        self.repository = directory / "charts"
-        self.old, self.new = sorted(p.stem.removeprefix("cilium-") for p in files.glob("*.tgz"))
-
-    def helm(self, *words: str) -> str:
-        options = (f"--kubeconfig={self.lab.dir.kubeconfig}", "--namespace=kube-system")
-        return run(["helm", *words, *options], timeout=START_SECONDS)
-
-    def publish_charts(self, *replacement: str) -> None:
-        """Publish both charts, optionally with a text replacement in the new one's defaults."""
-        self.repository.mkdir(exist_ok=True)
-        for chart in self._files.glob("*.tgz"):
-            shutil.copy(chart, self.repository)
-        if replacement:
-            run(["tar", "-xf", f"{self._files}/cilium-{self.new}.tgz", "-C", str(self._directory)])
-            defaults = self._directory / "cilium/values.yaml"
-            assert replacement[0] in defaults.read_text()
-            defaults.write_text(defaults.read_text().replace(replacement[0], replacement[1]))
-            self.helm("package", str(defaults.parent), f"--destination={self.repository}")
-        self.helm("repo", "index", str(self.repository))
-        self.helm("repo", "add", "--force-update", "cilium", self._url)
+class Cilium(ChartCluster):
+    namespace, name = "kube-system", "cilium"
 
     def install(self) -> None:
         self.kubectl("-n", "pawl-lab", "delete", "deploy,sts,pdb,svc", "-l", "app!=web")
@@ -72,23 +44,10 @@ class Cilium(ApplicationCluster):
             "--ignore-not-found",
         )
         for node in NODES:
-            shutil.copy(
-                self._files / "images.tar", f"/proc/{self.lab.machine(node).leader()}/root/root"
-            )
-            self.ssh(node, "ctr -n k8s.io image import /root/images.tar && rm /root/images.tar")
+            self.import_images(node)
             self.ssh(node, _PREPARE_NODE)
             self.ssh(node, f"ip route flush root {self.lab.spec.network.pods} dev eth0")
-        self.publish_charts()
-        values = self._directory / "values.json"
-        values.write_text(json.dumps(self.values()))
-        self.helm(
-            "upgrade",
-            "--install",
-            "cilium",
-            "cilium/cilium",
-            f"--version={self.old}",
-            f"--values={values}",
-        )
+        self.install_old_chart(self.values())
         self.kubectl("-n", "kube-system", "rollout", "status", "ds/cilium")
         self.kubectl("delete", "pods", "-A", "--field-selector=spec.hostNetwork=false")
         wait_until_healthy(self.lab)
