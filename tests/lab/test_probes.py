@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
-import msgspec
 import pytest
 
 from pawl.core.model import probe_records as ev
 from pawl.core.report.measured import measure
-from pawl.core.report.report import Report
 from pawl.core.verify.prober import process
 from support.lab.probe_environment import STARTUP_TIMEOUT_SECONDS, ProbeEnvironment
 from support.lab.version_results import assert_no_user_impact
@@ -76,34 +72,3 @@ def _assert_prober_exits_when_orphaned(rig: ProbeEnvironment) -> None:
             time.sleep(0.2)
     finally:
         process.stop(handle, 1.0)
-
-
-def test_external_upgrade_is_watched_with_only_a_kubeconfig(
-    rig: ProbeEnvironment, tmp_path: Path
-) -> None:
-    """The command kills one of two API servers, and the other keeps serving."""
-    script = f"kill {rig.running['api-1'].pid}; sleep 8; exit 6"
-    out = tmp_path / "report"
-    argv = [
-        sys.executable,
-        "-m",
-        "pawl",
-        "verify",
-        "watch-upgrade",
-        "--after",
-        "1",
-        "--out",
-        str(out),
-    ]
-    argv += ["--kubeconfig", str(rig.directory / "kubeconfig"), "--", "sh", "-c", script]
-    done = subprocess.run(argv, capture_output=True, text=True, timeout=STARTUP_TIMEOUT_SECONDS)
-    assert done.returncode == 6, done.stderr
-    report = msgspec.json.decode((out / "report.json").read_bytes(), type=Report)
-    assert report.measured is not None, done.stderr
-    assert report.measured.exited_cleanly
-    assert report.measured.etcd is None
-    probes = {probe.name: probe for probe in report.measured.probes}
-    assert min(probe.requests for probe in probes.values()) > 10
-    assert all(probe.before is not None for probe in probes.values())
-    assert report.measured.watch is not None
-    assert report.measured.watch.missed == 0

@@ -13,10 +13,7 @@ from typing import Any
 import asyncssh
 import pytest
 
-from pawl.app.watched import open_watched
-from pawl.cli.commands.report import write_report
 from pawl.cli.main import main
-from pawl.core.report.external_upgrade import ExternalCommand, build_external_report
 from support.fake_api_server import fake_api
 from support.hostile_cluster import HostileRoutes
 from support.hostile_input import CONTROL_CHARACTERS, TEXTS, restrict_writes_to
@@ -145,28 +142,6 @@ def test_init_handles_a_forged_node_address(
     assert "no host runs kube-apiserver" in output.err
     assert "a bug in pawl" not in output.err
     assert not CONTROL_CHARACTERS.search(output.out + output.err)
-
-
-@pytest.mark.parametrize("text", API_TEXTS.values(), ids=API_TEXTS)
-@pytest.mark.anyio
-async def test_external_upgrade_report_escapes_hostile_text(text: str, tmp_path: Path) -> None:
-    """Every field of a node changes between the two observations."""
-    states = []
-    for at, output in enumerate((text, f"{text}2")):
-        (place := tmp_path / str(at)).mkdir()
-        async with (
-            fake_api(place, HostileRoutes(output)) as (_, kubeconfig),
-            open_watched(None, kubeconfig, place) as watched,
-        ):
-            states.append(await watched.observer.observe())
-    assert all(s.nodes for s in states)
-    result = ExternalCommand(
-        argv=("true",), start=0.0, end=1.0, until=states[-1].taken_at, code=0, by="ada"
-    )
-    write_report(build_external_report("r", result, states, None), tmp_path / "report")
-    for file in (tmp_path / "report").iterdir():
-        assert not CONTROL_CHARACTERS.search(file.read_text()), file.name
-        assert file.suffix == ".json" or "<script>alert" not in file.read_text()
 
 
 @pytest.mark.parametrize("command", COMMANDS[::2], ids=" ".join)

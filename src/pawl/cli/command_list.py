@@ -56,10 +56,7 @@ SUBCOMMANDS = {
         "rehearse": "commands.rehearse:rehearse",
         "waive": "commands.waive:waive",
     },
-    "verify": {
-        "probe": "commands.probe:app",
-        "watch-upgrade": "commands.watch_upgrade:watch_upgrade",
-    },
+    "verify": {"probe": "commands.probe:app"},
     "config": {"completion": "commands.completion:completion"},
 }
 """The import paths of the subcommands that are loaded on demand, by parent command and name."""

@@ -99,10 +99,9 @@ def _as_ctrl_c(*_: object) -> None:
 def split_verbosity(args: list[str]) -> tuple[list[str], int]:
     """Return the arguments without `-v`, `-vv` and `--verbose`, and the verbosity they select.
 
-    Arguments that are passed to another program are left unchanged.
+    Arguments after `--` are left unchanged.
     """
-    boundaries = ("--",) if "--" in args else ("watch-upgrade",)
-    end = next((i for i, word in enumerate(args) if word in boundaries), len(args))
+    end = args.index("--") if "--" in args else len(args)
     counts = [1 if w == "--verbose" else len(w) - 1 if _VERBOSE.fullmatch(w) else 0 for w in args]
     remaining = [word for i, word in enumerate(args) if i >= end or not counts[i]]
     return remaining, sum(counts[:end])

@@ -20,7 +20,7 @@ COMMANDS_BY_OPTION = {
         "config check", "etcd restore", "etcd snapshot", "etcd verify", "maintain", "plan",
         "report", "rollback", "run", "runs", "runs abort", "runs pause", "runs support-bundle",
         "status", "upgrade", "verify", "verify checks", "verify pack", "verify probe start",
-        "verify probe status", "verify probe stop", "verify watch-upgrade",
+        "verify probe status", "verify probe stop",
     ),
     "--no-probe": ("gitops apply", "maintain", "rollback", "run", "upgrade"),
 }  # fmt: skip

@@ -97,9 +97,9 @@ def test_uninspectable_control_plane_node_fails_discovery() -> None:
         draft_config(replace(survey, hosts=hosts, silent={"10.0.0.12": "no route"}))
 
 
-def test_unreachable_etcd_host_suggests_watch_upgrade() -> None:
+def test_unreachable_etcd_host_suggests_kubeadm() -> None:
     survey = cluster((apiserver(EXTERNAL), *map(pod, CONTROL[1:])), BALANCER)
-    with pytest.raises(Unreachable, match=r"10.0.0.31 \(etcd\) .* watch-upgrade -- kubeadm"):
+    with pytest.raises(Unreachable, match=r"10.0.0.31 \(etcd\) .* upgrade with kubeadm"):
         draft_config(survey)
 
 

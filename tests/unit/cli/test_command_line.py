@@ -66,9 +66,6 @@ def test_dash_is_standard_input_and_output(tmp_path: Path) -> None:
         (["verify", "--windows", "0", "--minutes", "-3"], "--minutes -3: must be greater than 0"),
         (["check", "scan", "--to", "1.37", "--audit-days", "nan"], "--audit-days nan"),
         (["check", "inventory", "--audit-days", "nan"], "--audit-days nan"),
-        (["verify", "watch-upgrade", "--after", "5"], "pass the command to run after `--`"),
-        (["verify", "watch-upgrade", "--", "kubeadmm", "--yes", "-c", "x"],
-         "'kubeadmm' was not found"),
     ],
 )  # fmt: skip
 def test_usage_error_exits_4(

@@ -149,8 +149,7 @@ async def test_subprocesses_are_logged_with_status_and_duration(tmp_path: Path) 
         ("-v run", "run", 1),
         ("check scan -vv -o json", "check scan -o json", 2),
         ("lint --verbose -v a.yaml", "lint a.yaml", 2),
-        ("watch-upgrade -v -- ansible-playbook -vv", "watch-upgrade -- ansible-playbook -vv", 1),
-        ("watch-upgrade curl -v", "watch-upgrade curl -v", 0),
+        ("lint -v -- -vv", "lint -- -vv", 1),
     ],
 )
 def test_verbosity_is_a_global_option(arguments: str, remaining: str, verbosity: int) -> None:

@@ -16,7 +16,7 @@ LAUNCHER = re.compile(
     r"|(os|pty)\.(system|popen|exec\w+|(posix_)?spawn\w*)"
     r"|.*(\.(run|open)_process|subprocess_(exec|shell))"
     # pawl's own wrappers
-    r"|pawl\..*\.(commands\.run|processes\.capture|run_logged|start_detached|Foreground)"
+    r"|pawl\..*\.(commands\.run|processes\.capture|run_logged|start_detached)"
     r"|pawl\..*\.(Terraform|RootModule|GroupCommands|LiveAddOns|LiveHooks)"
 )
 PINNED = re.compile(r"child_environment\(\)|for_cluster\(|kubeconfig=(self\._?)?kubeconfig\b")
@@ -26,12 +26,10 @@ EXCEPTIONS = {
     "app/launch.py": (1, "`pawl run` opens its own session"),
     "check/adapters/manifests/renderer.py": (1, "renders local files"),
     "cli/commands/demo.py": (1, "uses the simulator"),
-    "cli/commands/watch_upgrade.py": (1, "the user's command may need a management cluster"),
     "core/adapters/artifacts/packages/openpgp.py": (1, "gpgv"),
     "core/adapters/call_log.py": (1, "implements run_logged"),
     "core/adapters/confine.py": (1, "part of the flag validation"),
     "core/adapters/etcd/local_restore.py": (1, "etcdutl"),
-    "core/adapters/foreground.py": (1, "implements Foreground"),
     "core/adapters/hosts/flag_validator.py": (1, "gets a kubeconfig that does not exist"),
     "core/adapters/hosts/routes.py": (1, "ssh -G"),
     "core/kubeconfig/plugin.py": (1, "the credential plugin of the pinned context"),

@@ -87,9 +87,7 @@ def discover_hosts(survey: Survey) -> list[DiscoveredHost]:
     for machine in found:
         if machine.surveyed is None and machine.roles != ("worker",):
             external_etcd_hint = (
-                ". If another team manages etcd and you have no SSH access, upgrade with kubeadm. "
-                "`pawl verify watch-upgrade -- kubeadm upgrade apply VERSION` reports the "
-                "user impact"
+                ". If another team manages etcd and you have no SSH access, upgrade with kubeadm"
             )
             raise Unreachable(
                 f"{machine.name} ({' and '.join(machine.roles)}) could not be inspected: "

@@ -33,9 +33,6 @@ READ_ONLY_COMMAND_HINTS = (
     "cluster without changing it (docs/how-to/without-ssh.md)",
     "`pawl check scan --to MINOR --kubeconfig FILE` lists objects and clients that "
     "the new minor version breaks",
-    "`pawl verify watch-upgrade --kubeconfig FILE -- COMMAND` runs the other tool's "
-    "upgrade and reports "
-    "the user impact",
     "`pawl check inventory --to MINOR --kubeconfig FILE` lists incompatible add-ons and charts",
     "`pawl lint --kube-version MINOR DIRECTORY` lists incompatible manifests and charts",
     "`pawl check changelog MINOR MINOR` lists release notes that require action",

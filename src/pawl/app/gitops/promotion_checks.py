@@ -45,7 +45,7 @@ def require_promotable(
             [f"{name} has no runs, or its journal is not available; see docs/how-to/gitops.md"]
         )
     report = report_on(source)
-    run_versions = source.journal.plan(report.plan, past=True).releases if report.plan else {}
+    run_versions = source.journal.plan(report.plan, past=True).releases
     runs = {run for product, run in installing_runs(source.journal).items() if product in new}
     reports = (report, *(report_on(source, run) for run in sorted(runs - {report.run})))
     reasons = []

@@ -27,7 +27,7 @@ _RESULT_CLASSES = {True: "good", False: "bad", None: "open"}
 
 def render(report: Report) -> str:
     """Return the report as an HTML document."""
-    checks, redundancy = report.metric_checks, report.redundancy
+    checks = report.metric_checks
     return render_template(
         _TEMPLATES / "report.html",
         title=f"{report.cluster}: {report.goal}",
@@ -35,7 +35,7 @@ def render(report: Report) -> str:
         verdict=report.verdict.summary,
         verdict_class=_RESULT_CLASSES[report.verdict.ok],
         applications=application_table(report.applications, report.start),
-        redundancy=redundancy.sentence() if redundancy else None,
+        redundancy=report.redundancy.sentence(),
         incidents=[
             (incident_heading(incident, report.start), incident.detail.splitlines())
             for incident in report.incidents
@@ -64,8 +64,6 @@ def svg(report: Report) -> str:
 
 def _byline(report: Report) -> str:
     """Return the line below the title: the run, its plan, its operator and its duration."""
-    if not report.plan:
-        return f"Run {report.run} · {report.operator} · {format_run_time(report)}"
     return (
         f"Run {report.run} · plan {report.plan[:12]} · {report.operator} · "
         f"{format_run_time(report)} · "

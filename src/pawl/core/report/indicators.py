@@ -84,8 +84,8 @@ def evaluate_indicators(
 
     Args:
         measured: The prober's results, or None if it did not run.
-        unreverted_changes: The number of temporary changes that pawl has not reverted, or None if
-            another tool performed the upgrade.
+        unreverted_changes: The number of temporary changes that pawl has not reverted, or None to
+            omit that indicator.
         etcd_rounds: The number of times that the plan restarts each etcd member. Every round needs
             one leadership transfer.
         unwatched: The periods in which pawl was interrupted, and did not watch the applications.

@@ -32,8 +32,6 @@ def with_commands(text: str) -> str:
 
 
 def _incidents(report: Report) -> list[str]:
-    if report.redundancy is None:
-        return []
     lines = ["## Incidents", ""]
     for incident in report.incidents:
         lines.append(f"- **{markdown(incident_heading(incident, report.start))}**")
@@ -57,16 +55,12 @@ def render(report: Report, *, summary: bool = False) -> str:
         f"**{markdown(report.verdict.summary)}**",
         "",
     ]
-    plan, effects = (
-        (
-            f", plan `{report.plan[:12]}`",
-            f", {report.effects} changes, resumed {counted(report.resumed, 'time')}",
-        )
-        if report.plan
-        else ("", "")
-    )
-    by = f"by {markdown(report.operator)}; {format_run_time(report)}"
-    lines += [f"Run `{report.run}`{plan}, {by}{effects}.", ""]
+    lines += [
+        f"Run `{report.run}`, plan `{report.plan[:12]}`, by {markdown(report.operator)}; "
+        f"{format_run_time(report)}, {report.effects} changes, "
+        f"resumed {counted(report.resumed, 'time')}.",
+        "",
+    ]
     if report.applications:
         limit = MAX_SIMILAR_ROWS if summary else MAX_ROWS
         affected = application_table(report.applications, report.start, limit)

@@ -142,7 +142,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     cluster: str
     run: str
     plan: str
-    """The digest of the plan, or "" if another tool performed the upgrade."""
+    """The digest of the plan."""
     goal: str
     operator: str
     start: float
@@ -171,9 +171,8 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     packs: tuple[PackOutcome, ...] = ()
     drained: tuple[DrainTimes, ...] = ()
     incidents: tuple[Incident, ...] = ()
-    redundancy: Redundancy | None = None
-    """The periods of reduced control plane redundancy, or None if another tool performed the
-    upgrade."""
+    redundancy: Redundancy
+    """The periods of reduced control plane redundancy."""
     follow_ups: tuple[str, ...] = ()
     kubespray_inventory: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """The YAML lines to commit to Kubespray's inventory, if the run has completed."""

@@ -101,7 +101,7 @@ def _step_row(steps: Sequence[StepRow], report: Report) -> Row:
         _state(first, report),
         format_time(first.start, report.start),
         format_seconds(median(seconds.values()) if seconds else None) if first.start else "",
-        format_duration(median(s.predicted for s in steps)) if report.plan else "",
+        format_duration(median(s.predicted for s in steps)),
         note,
     )
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 
 import msgspec
 
@@ -13,7 +13,7 @@ from pawl.core.model.actions import (
 )
 from pawl.core.model.actions.action import Action, ComponentAction
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
+from pawl.core.model.settings.layout import CONTROL_PLANE
 
 GONE = "gone"
 ComponentVersion = tuple[str, str, str | None]
@@ -52,30 +52,6 @@ def tracks_from_actions(
         if isinstance(action, ReplaceMachine) and action.host in proxies:
             running.append((at, ("kube-proxy", action.host, GONE)))
     return _build_tracks(running)
-
-
-def tracks_from_observations(states: Sequence[ClusterState]) -> tuple[Track, ...]:
-    """Return the version history of each component, based on successive observations of the
-    cluster.
-
-    Only nodes are marked as removed, when a later node list omits them. Other missing components
-    may just have been unreachable.
-    """
-    return _build_tracks(
-        (state.taken_at, entry)
-        for before, state in zip([None, *states], states, strict=False)
-        for entry in (
-            *_running_versions(state),
-            *(_removed_components(before, state) if before and state.nodes else ()),
-        )
-    )
-
-
-def _removed_components(before: ClusterState, state: ClusterState) -> Iterator[ComponentVersion]:
-    names = {n.name for n in state.nodes}
-    for node in before.nodes:
-        if node.name not in names:
-            yield from ((c, node.host or node.name, GONE) for c in WORKER)
 
 
 def _build_tracks(entries: Iterable[tuple[float, ComponentVersion]]) -> tuple[Track, ...]:

@@ -11,20 +11,17 @@ import re
 from collections.abc import Sequence
 
 from msgspec import field
-from msgspec.structs import replace
 
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.formats.host_config.units import component_of, flags_of
 from pawl.core.model.facts.add_ons import from_instances
-from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller, EtcdMember, Installed
+from pawl.core.model.facts.cluster import Installed
 from pawl.core.model.facts.images import digest_of, version_of
 from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.kube.api_pods import ContainerPart, ContainerStatusPart, PodPart, PodStatusPart
 from pawl.core.model.settings.layout import STATIC_PODS
 from pawl.core.model.text import single_line
 
-_CONTROL_PLANE = {"labelSelector": "tier=control-plane"}
-"""Selects kubeadm's static pods (cmd/kubeadm/app/util/staticpod)."""
 _REFERENCE = re.compile(r"\$\((\w+)\)")
 
 
@@ -49,38 +46,6 @@ async def static_pods_on(client: KubeClient, node: str) -> tuple[Installed, ...]
     query = {"fieldSelector": f"spec.nodeName={node}", "resourceVersion": "0"}
     found = await _components(client, query)
     return tuple(_installed(c, *found[node, c]) for c in STATIC_PODS if (node, c) in found)
-
-
-async def with_static_pods(client: KubeClient, state: ClusterState) -> ClusterState:
-    """Return `state` with the etcd members, API servers and controllers that have kubeadm's label.
-
-    The state is unchanged if no API server has such a mirror pod.
-    """
-    members, servers, controllers = [], [], []
-    for (node, name), (pod, container) in (await _components(client, _CONTROL_PLANE)).items():
-        version, ready = version_of(container.image) or None, pod.status.ready
-        if name == "etcd":
-            members.append(
-                EtcdMember(
-                    name=node,
-                    host=node,
-                    member_id="",
-                    client_url="",
-                    version=version,
-                    healthy=ready,
-                )
-            )
-        elif name == "kube-apiserver":
-            servers.append(ApiServer(host=node, url="", version=version, ready=ready))
-        else:
-            controllers.append(
-                Controller(component=name, host=node, version=version, healthy=ready)
-            )
-    if not servers:
-        return state
-    return replace(
-        state, members=tuple(members), api_servers=tuple(servers), controllers=tuple(controllers)
-    )
 
 
 async def read_static_add_ons(client: KubeClient, workloads: Sequence[str]) -> list[AddOn]:

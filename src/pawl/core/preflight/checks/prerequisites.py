@@ -25,8 +25,7 @@ def supported_version(facts: Facts) -> Iterator[Finding]:
             "H032",
             f"Kubernetes {span[0]}",
             f"is older than {OLDEST_SUPPORTED}, the oldest version that pawl upgrades.",
-            f"Upgrade to {OLDEST_SUPPORTED} with the tool that installed the cluster. "
-            "`pawl verify watch-upgrade` measures the user impact of that upgrade.",
+            f"Upgrade to {OLDEST_SUPPORTED} with the tool that installed the cluster.",
         )
 
 
