@@ -84,7 +84,7 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
         confirm_nodes: Changes one node at a time, and requires an approval for each.
         single_step: Skips version emulation, and with it the rollback path that it provides.
         allow_untested: Permits a minor version that pawl has not been tested with.
-        releases_by_minor: The exact release to use for a target or intermediate minor version.
+        releases: The exact release to use for a target or intermediate minor version.
         containerd: The containerd release to install on the nodes.
         hooks: The hooks to run once on every node.
         reboot: Whether to reboot the hosts. None applies `policy.reboot` to the drained nodes.

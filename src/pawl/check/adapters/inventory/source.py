@@ -48,7 +48,7 @@ class LiveInventory:
         servers: The URL of each API server. If empty, the version is read from the shared endpoint.
         logs: The cluster's audit logs.
         binaries: A function that inspects the workloads' binaries, if the nodes are accessible.
-        counting: The (host, URL) of each API server whose deprecated API metric is read.
+        metrics_servers: The (host, URL) of each API server whose deprecated API metric is read.
     """
 
     def __init__(

@@ -32,14 +32,14 @@ class ManifestFixer:
     """Rewrites apiVersions in manifest files, unless that would break a kustomization.
 
     The fixer searches each file's Git repository for kustomizations that select its objects by
-    version. For a file outside a repository, it searches the enclosing `named` directory, or
-    otherwise the file's own directory.
+    version. For a file outside a repository, it searches the enclosing directory in `roots`,
+    or otherwise the file's own directory.
 
     Args:
         files: The path to open for each reported path.
-        named: The paths that the user specified.
+        roots: The paths that the user specified.
         skipped: Directory names to exclude from the search.
-        differ: Returns whether the old and new API version of a finding differ in any field.
+        versions_differ: Returns whether a finding's old and new API version differ in any field.
     """
 
     def __init__(
@@ -155,7 +155,7 @@ class ManifestFixer:
         """Return the reason why an object's apiVersion must not be changed, or None if it can be.
 
         Args:
-            places: The files in which the object or its patches would be fixed.
+            locations: The files in which the object or its patches would be fixed.
         """
         real = self._real(f)
         for s in selections.matching_name(f.api_version, f.kind, f.name):

@@ -42,11 +42,11 @@ class DrainInvariants:
     """Monitors the cluster during drains and pauses the run when an invariant is violated.
 
     Args:
-        busy: Returns the nodes that running steps are working on.
-        leaving: Returns the nodes whose pods must fit on other nodes now.
-        behind: Returns the nodes that the run skips without draining them.
+        busy_nodes: Returns the nodes that running steps are working on.
+        leaving_nodes: Returns the nodes whose pods must fit on other nodes now.
+        skipped_nodes: Returns the nodes that the run skips without draining them.
         pause: Pauses the run with the given reason.
-        recovers: Seconds that a NotReady node has to recover.
+        recovery_seconds: Seconds that a NotReady node has to recover.
     """
 
     def __init__(

@@ -31,10 +31,10 @@ class DrainState:
     """The state that all drains of a run share.
 
     Args:
-        busy: Returns the nodes that running steps are working on.
-        behind: Returns the nodes that the run skips without draining them.
+        busy_nodes: Returns the nodes that running steps are working on.
+        skipped_nodes: Returns the nodes that the run skips without draining them.
         pause: Pauses the run with the given reason.
-        recovers: Seconds that a NotReady node has to recover.
+        recovery_seconds: Seconds that a NotReady node has to recover.
     """
 
     def __init__(

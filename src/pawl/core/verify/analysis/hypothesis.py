@@ -28,8 +28,8 @@ class HypothesisResult(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         subject: The tested node, or "" for all new nodes together.
-        effect: `aggregate` minus `base`.
-        aggregate: The value on new nodes, in the check's unit (growth per hour for a trend).
+        effect: `level` minus `base`.
+        level: The value on new nodes, in the check's unit (growth per hour for a trend).
         base: The value of the control, in the same unit.
         exceeds_thresholds: Whether the effect exceeds the check's thresholds.
         counts: The number of independent samples on new nodes and in the control.

@@ -75,7 +75,7 @@ class MetricCheckMonitor:
 
     Args:
         state: Returns the latest observed cluster state.
-        running: Returns the names of the hosts that steps are currently changing.
+        active_hosts: Returns the names of the hosts that steps are currently changing.
     """
 
     def __init__(

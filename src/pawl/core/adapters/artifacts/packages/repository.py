@@ -97,12 +97,12 @@ class PackageRepository:
     """The artifact source that fetches the packages in `PACKAGES`.
 
     Args:
-        where: The repository's URL or directory. `{minor}` expands to a version such as "1.37".
+        location: The repository's URL or directory. `{minor}` expands to a version such as "1.37".
         setting: The setting that contains the location, for error messages.
         key: The path of a file with the repository's public signing keys.
         online: Whether network access is allowed.
         builds: Whether the configuration allows binaries that upstream did not build.
-        known: Returns the upstream checksums of a release.
+        checksums: Returns the upstream checksums of a release.
     """
 
     name = "packages"
