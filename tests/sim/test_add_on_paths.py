@@ -251,7 +251,7 @@ async def test_irreversible_add_on_needs_an_approval_after_the_reversible_ones()
     policy = replace(cluster.config.policy, approvals=("control-plane-finalize",))
     cluster.config = replace(cluster.config, policy=policy)
     result = await run_plan(cluster, await plan(cluster.session(), ADD_ONS_ONLY), wait=False)
-    assert "needs the approval add-on-longhorn-1.8.2" in result.why
+    assert "Point of no return needs the approval add-on-longhorn-1.8.2" in result.why
     assert installed(cluster) == ["1.17.9"]
 
 

@@ -86,7 +86,11 @@ def sandbox(tmp_path: Path) -> Path:
 
 def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Path) -> None:
     output = demo(tmp_path, "upgrade")
-    for text in ("SIMULATED", "Points of no return", "The upgrade completed without incidents"):
+    for text in (
+        "SIMULATED",
+        "Finalization (control-plane-finalize)",
+        "The upgrade completed without incidents",
+    ):
         assert text in output
     plan, _, run = output.partition("> Preflight")
     assert plan.count("PAWL-") == 1
@@ -239,7 +243,7 @@ def test_ctrl_c_at_the_point_of_no_return_stops_the_run_without_approving(sandbo
     assert (code, "continue with: pawl run" in output) == (130, True)
     assert "needs the approval" in pawl(sandbox, "run", "--no-wait", code=1)
     code, output = upgrade_on_a_terminal(sandbox, "y", argv=("run",))
-    assert (code, "Point of no return" in output) == (0, True)
+    assert (code, "Finalization: control-plane-finalize" in output) == (0, True)
 
 
 def test_maintenance_prompts_for_each_selected_node_even_after_a_pause(sandbox: Path) -> None:

@@ -60,7 +60,7 @@ async def test_pull_request_comment_shows_the_plan(repo: Repo) -> None:
     assert text.startswith("### dev: etcd 3.6.14\n")
     assert "etcd 3.5.33 -\\> 3.6.14" in text
     assert "upgrade/etcd-1` |" in text
-    assert "Merging also approves these points of no return:\n\n- " in text
+    assert "Merging also approves these steps:\n\n- Finalization: " in text
     assert session.journal.plans() == (), "an unmerged plan must not await approval"
     repo.write(dev={"etcd": "3.9.1"})
     refused = await propose(session, "dev")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import anyio
@@ -155,3 +156,15 @@ def test_read_only_plan_page_states_the_consequence_of_the_pending_approval(tmp_
     assert "use the CLI" in card
     assert step.action.consequence in card.replace("&#39;", "'")
     assert f"stops before {step.approval}" not in text
+
+
+@pytest.mark.anyio
+async def test_cluster_page_links_to_the_report_of_a_run(tmp_path: Path) -> None:
+    Site(tmp_path, "shop").with_completed_run()
+    async with signed_in_client(tmp_path, RecordingLauncher()) as client:
+        page = (await client.get("/cluster/shop")).text
+        (link,) = re.findall(r'href="(/cluster/shop/report/[^"]+)"', page)
+        report = (await client.get(link)).text
+        assert (await client.get("/cluster/shop/report/other")).status_code == 404
+    assert "The upgrade completed" in report
+    assert "<style>" not in report, "the content security policy would block it"

@@ -107,7 +107,7 @@ async def execute_plan(
         run: A new run ID, or the ID of a run to resume.
         progress: Receives progress updates.
         stop_listener: Listens for stop requests while the run is active.
-        wait: Whether to wait for approval at a point of no return.
+        wait: Whether to wait for a missing approval, such as that of the finalization.
         run_packs: Whether to run the verification packs. They never block an abort or a rollback.
         hook: Passed to `Runner`.
 

@@ -35,7 +35,7 @@ if TYPE_CHECKING:  # importing these at runtime would load the whole upgrade eng
 def approve(
     cluster: ClusterPorts, plan: Plan | str, *names: str, by: str, why: str = "", commit: str = ""
 ) -> tuple[Approved, ...]:
-    """Approve a plan, or the named points of no return in it, and return the recorded approvals.
+    """Approve a plan, or the named steps in it, and return the recorded approvals.
 
     Args:
         cluster: The cluster that the plan is for.

@@ -60,7 +60,7 @@ async def run(
             or else to the latest approved plan.
         progress: Receives progress updates.
         stop_listener: Listens for stop requests while the run is active.
-        wait: Whether to wait for approval at a point of no return.
+        wait: Whether to wait for a missing approval, such as that of the finalization.
         probe: Whether to measure the user impact with the prober.
         hook: Passed to `Runner`.
 

@@ -20,7 +20,7 @@ COMMANDS: tuple[tuple[str, str, str, str], ...] = (
         "Plan, confirm and run node maintenance.",
     ),
     ("Step by step", "plan", "commands.plan:plan", "Create a plan with its risks and rollbacks."),
-    ("Step by step", "approve", "commands.run:approve", "Approve a plan or a point of no return."),
+    ("Step by step", "approve", "commands.run:approve", "Approve a plan or its finalization."),
     ("Step by step", "run", "commands.run:run", "Run an approved plan, or continue a stopped run."),
     (
         "Step by step",

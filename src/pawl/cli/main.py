@@ -39,6 +39,14 @@ RECURSION_LIMIT = 11_000
 (`maxNestingDepth` in Go's encoding/json), so with the default limit of 1,000, any tenant's object
 could crash a command."""
 
+_INTENDED_COMMANDS = {
+    "version": "--version",
+    "help": "--help",
+    "resume": "run",
+    "runs list": "runs",
+}
+"""Commands that other tools have, with pawl's equivalent."""
+
 _VERBOSE = re.compile("-v+")
 _UNINDENTED_LINE = re.compile(r"\n(?! )")
 """Matches unindented continuation lines in an error. They are indented before printing, so that
@@ -197,7 +205,10 @@ def _usage_error(error: CycloptsError) -> str:
     """Format a command-line parsing error, with a pointer to the command's help."""
     command = " ".join(("pawl", *(error.command_chain or ())))
     message = str(error).strip()
-    if message.startswith("Unused Tokens"):
+    typed = " ".join((*(error.command_chain or ()), *(error.unused_tokens or ())[:1]))
+    if typed in _INTENDED_COMMANDS:
+        message = f"Unknown command `{typed}`. Did you mean `pawl {_INTENDED_COMMANDS[typed]}`?"
+    elif message.startswith("Unused Tokens"):
         extra = " ".join(error.unused_tokens or ())
         message = f"`{command}` got the unexpected argument `{extra}`; is an option name missing?"
     elif message.startswith("Unknown command") and not error.command_chain:

@@ -272,7 +272,7 @@ class StageRunner:
             findings = (*strict.findings, *(planned.findings if planned else ()))
             findings = (*dict.fromkeys(findings), new_finding("R008", subject, problem))
             return replace(strict, status="failed", findings=findings)
-        problem += " after the point of no return, but works before it"
+        problem += " after finalization, but works before it"
         warnings = (
             replace(each, severity=Severity.WARNING) if each.is_blocking else each
             for each in (*strict.findings, new_finding("R008", subject, problem))

@@ -55,6 +55,8 @@ from pawl.web.dashboard_cluster import DashboardCluster
 
 PAGE_SIZE = 50
 """Number of clusters per page of the overview. A thousand rows would be half a megabyte."""
+LINKED_REPORTS = 5
+"""The number of recent runs whose reports a cluster's page links to."""
 UPCOMING_STEPS = 4
 STATUS_LABELS: dict[Kind, tuple[str, str]] = {
     "failed": ("✗", "failed"),
@@ -263,6 +265,8 @@ def cluster_page(tracked: DashboardCluster, permissions: Permissions, *, launche
             "run-log": render(
                 "run_log.html",
                 lines=list(log.entries) if log else [],
+                name=tracked.name,
+                runs=tracked.session.journal.runs()[:LINKED_REPORTS] if log else (),
                 zone=tracked.zone,
                 options=values["options"],
             ),
@@ -283,7 +287,7 @@ def plan_page(
     *,
     launched: bool,
 ) -> Page:
-    """Render a plan for approval, with its timing, user impact and points of no return."""
+    """Render a plan for approval, with its timing, user impact and approvals."""
     context = action_context(tracked, launched=launched)
     if context is not None and context.plan.digest != shown_plan.digest:
         context = None
@@ -293,7 +297,7 @@ def plan_page(
         approved = tracked.status.plan[:8]
         approval_effect = f"Once approved, this plan replaces the approved plan {approved}."
     startable = context and not (launched or context.alive)
-    irreversible = [
+    checkpoints = [
         (number, s.action)
         for number, s in enumerate(shown_plan.steps, 1)
         if isinstance(s.action, PointOfNoReturn)
@@ -317,7 +321,7 @@ def plan_page(
         else (),
         "concurrency": concurrency(shown_plan),
         "impacts": _impacts(shown_plan),
-        "irreversible": irreversible,
+        "checkpoints": checkpoints,
         "later_approvals": [
             name
             for name in approvals.approval_names(shown_plan)[1:]

@@ -29,8 +29,10 @@ from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from pawl.app.launch import Launcher
+from pawl.app.report import read_report
 from pawl.core.model.errors import PawlError
 from pawl.core.model.page import SHARED_TEMPLATES
+from pawl.core.report.html import render as render_report
 from pawl.web import actions, metrics, pages
 from pawl.web.access import (
     Forbidden,
@@ -236,6 +238,15 @@ def application(
         tracked = cache.cluster(request.path_params["name"])
         return JSONResponse({"zone": tracked.zone, **tracked.user_impact.chart_data()})
 
+    async def run_report(request: Request) -> Response:
+        session, run = (
+            cache.cluster(request.path_params["name"]).session,
+            request.path_params["run"],
+        )
+        if run not in session.journal.runs():
+            raise HTTPException(404, f"Run {run} was not found.")
+        return HTMLResponse(render_report(await read_report(session, run), "/static/page.css"))
+
     async def serve_metrics(_: Request) -> Response:
         return Response(metrics.exposition(dashboard), media_type=CONTENT_TYPE_PLAIN_0_0_4)
 
@@ -283,6 +294,7 @@ def application(
             Route("/live/cluster/{name}", live),
             Route("/live/cluster/{name}/plan/{digest}", live),
             Route("/cluster/{name}/latency", chart_data),
+            Route("/cluster/{name}/report/{run}", run_report),
             Route("/cluster/{name}/{action}", submit_action, methods=["POST"]),
             Route(metrics.PATH, serve_metrics),
             Route("/static/page.css", _stylesheet),

@@ -46,7 +46,7 @@ def test_runbook_describes_the_upgrade_in_order(
     for expected in (
         *("App downtime", "- [ ] Install kubectl", "### shop-team", "is down for about"),
         *("## Procedure", "Control plane (about", "**Checks**", "are rolled back to"),
-        *("**Point of no return.**", " control-plane-finalize\n```", "Nodes (about"),
+        *("**Finalization.**", " control-plane-finalize\n```", "Nodes (about"),
         "pawl rollback",
     ):
         assert expected in text

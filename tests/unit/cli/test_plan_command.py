@@ -245,7 +245,7 @@ def test_all_formats_and_the_file_hold_the_same_plan(tmp_path: Path) -> None:
     write_atomic(out, encode(upgrade_plan))
     assert decode(out.read_bytes()) == upgrade_plan
     assert out.stat().st_mode & 0o777 == 0o600
-    assert upgrade_plan.digest in format_plan(upgrade_plan, "text")
+    assert upgrade_plan.digest in format_plan(upgrade_plan, "text", details=True)
     assert upgrade_plan.digest[:12] in format_plan(upgrade_plan, "table")
     import yaml
 

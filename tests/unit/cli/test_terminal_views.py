@@ -117,9 +117,9 @@ def test_plan_fits_one_screen_and_details_adds_steps_and_checksums() -> None:
     plan = plan_with_checksums(STATE, target, config(STATE))
     short, detailed = format_plan(plan, "text"), format_plan(plan, "text", details=True)
     assert len(short.splitlines()) <= 24
-    for text in (plan.digest, "etcd-last-member", *(f.code for f in plan.findings)):
+    for text in (plan.digest[:12], "etcd-last-member", *(f.code for f in plan.findings)):
         assert text in short
-    for text in (STAGING[0], "SHA-256"):
+    for text in (STAGING[0], "SHA-256", plan.digest, "HTTP/1.1"):
         assert (text in short, text in detailed) == (False, True)
 
 
@@ -131,13 +131,9 @@ def test_overview_shows_downtime_and_skipped_checks() -> None:
     assert "Not checked: scan (--no-scan)" in text
 
 
-def test_overview_shows_each_verification_method_with_its_binaries() -> None:
-    rows = (("etcd", "3.6.8", "a"), ("etcd", "3.7.0", "b"), ("kubelet", "1.37.0", "b"))
-    binaries = tuple(
-        replace(PLAN.binaries[0], component=c, version=v, verified_by=m) for c, v, m in rows
-    )
-    text = overview.text(replace(PLAN, binaries=binaries))
-    assert "Verification of binaries\n  etcd 3.6.8: a\n  etcd 3.7.0, kubelet: b\n\n" in text
+def test_details_show_how_each_binary_was_verified() -> None:
+    plan = replace(PLAN, binaries=tuple(replace(b, verified_by="a key") for b in PLAN.binaries))
+    assert "(verified by a key)" in format_plan(plan, "text", details=True)
 
 
 def test_overview_shows_the_impact_of_restarts_without_a_load_balancer() -> None:

@@ -37,7 +37,7 @@ def versions(
         Path | None,
         Parameter(
             name=["--config", "-c"],
-            help="Read the current version from the live cluster in this pawl.yaml.",
+            help="Read the current version from this cluster. Defaults to ./pawl.yaml.",
         ),
     ] = None,
     min_age: Annotated[
@@ -73,7 +73,7 @@ def versions(
     from pawl.check.adapters.manifests import latest_patches
     from pawl.check.versions import MinimumAges, advise, to_icalendar
     from pawl.cli.facts import load_state
-    from pawl.core.adapters.config import load_config
+    from pawl.core.adapters.config import find_config_if_any, load_config
     from pawl.core.model.dates import is_iso_date, iso_date
     from pawl.core.model.errors import ConfigError, Unreachable
     from pawl.core.preflight.versions import running
@@ -90,6 +90,8 @@ def versions(
         problems.append(f"--at {at} is too far in the future; use a date before {MAX_DATE}")
     if problems:
         raise ConfigError("pawl check versions", problems)
+    if not (current or state):
+        config = find_config_if_any(config)
     settings = load_config(config) if config else None
     release_data = (
         release_data_for(settings, corrections) if settings else load_release_data(corrections)

@@ -79,7 +79,7 @@ class Presenter:
 def _upgrade(show: Presenter) -> None:
     show.explain(
         "Plan the upgrade, run it and report on it. Without --yes, pawl prompts before it starts, "
-        "and again at the point of no return. shop/redis has only one pod, so the plan announces "
+        "and again before finalization. shop/redis has only one pod, so the plan announces "
         "its downtime, and the report compares the outage with that prediction."
     )
     show.pawl("upgrade", *TARGET, "--yes")

@@ -105,7 +105,7 @@ def _style(line: str) -> str:
     bare = line.strip()
     if bare.startswith("blocker"):
         return "red"
-    if bare.startswith(("warning", "Point of no return")):
+    if bare.startswith(("warning", "Finalization", "Point of no return")):
         return "yellow"
     if bare.startswith("Digest"):
         return "dim"
@@ -254,7 +254,7 @@ def plan(
     output: Annotated[Output, OUTPUT] = "text",
     config: ConfigFile = None,
 ) -> int:
-    """Create an upgrade plan, and show its duration, downtime, points of no return and findings.
+    """Create an upgrade plan, and show its duration, downtime, approvals and findings.
 
     The cluster is not changed. The plan is saved, and you approve it by its digest with
     `pawl approve`. If the cluster cannot be upgraded safely, pawl lists every reason with its fix

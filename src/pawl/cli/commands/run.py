@@ -54,7 +54,7 @@ add_subcommands(runs_app)
 async def approve(
     digest: str, /, *names: str, by: str = "", reason: str = "", config: ConfigFile = None
 ) -> int:
-    """Approve a plan, or a point of no return in it, by the plan's digest.
+    """Approve a plan, or a step such as its finalization, by the plan's digest.
 
     If you pass the ID of a completed run instead of a digest, you accept that run's problems, such
     as a failed post-run check or a missed availability target. `pawl upgrade` reports them
@@ -66,7 +66,7 @@ async def approve(
     For example:
 
         pawl approve 4f2a91c0                         # the plan itself
-        pawl approve 4f2a91c0 etcd-last-member        # a point of no return in it
+        pawl approve 4f2a91c0 etcd-last-member        # etcd's finalization
         pawl approve plan.json plan etcd-last-member --by ana --reason CHG-1234
         pawl approve 20261124-002530-4f2a91 --reason "the smoke test host was down"
 
@@ -75,8 +75,8 @@ async def approve(
     digest
         The plan's digest (at least six digits) or file, or the ID of a run.
     names
-        The points of no return to approve, `plan` (the default) for the plan itself, or
-        `failed-rehearsal` to accept the findings of a rehearsal that the policy requires.
+        The approvals to give: those that the plan lists, `plan` (the default) for the plan itself,
+        or `failed-rehearsal` to accept the findings of a rehearsal that the policy requires.
     by
         The name of the approver. Defaults to the current user.
     reason
@@ -152,7 +152,7 @@ async def run(
     """Run an approved plan, or continue a run that was paused, failed or was killed.
 
     A failed step is retried. Continuing a run that a metric check has paused accepts that check's
-    result. On a terminal, pawl prompts at each point of no return that is not approved yet.
+    result. On a terminal, pawl prompts for each approval that is still missing.
 
     Ctrl-C stops the run at the next safe point and prints how to continue. A second Ctrl-C stops
     the run immediately, and you can still resume it. `-o table` shows a live view, or plain lines
@@ -179,8 +179,8 @@ async def run(
         A plan file, a plan digest or a run ID. Defaults to the unfinished run, or else to the
         latest approved plan.
     wait
-        Prompt or wait for approval at a point of no return, and wait for the next maintenance
-        window in `policy.window`.
+        Prompt or wait for each missing approval, and wait for the next maintenance window
+        in `policy.window`.
     resume
         End a pause, and reset the attempts of a failed step. Pass --no-resume in jobs that retry
         automatically, so that they cannot override an operator or a metric check.

@@ -31,7 +31,6 @@ from pawl.cli.identity import current_operator
 from pawl.cli.options import SWITCH, ConfigFile
 from pawl.cli.prompt import confirm, is_interactive
 from pawl.cli.prompting_screen import PromptingScreen
-from pawl.core.decision.approvals import is_irreversible
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Plan
@@ -54,7 +53,7 @@ class Options:
     yes: Annotated[
         bool,
         SWITCH,
-        Parameter(alias="-y", help="Approve the plan and its points of no return without prompts."),
+        Parameter(alias="-y", help="Approve the plan, its finalization and points of no return."),
     ] = False
     dry_run: Annotated[
         bool, SWITCH, Parameter(help="Print the plan and list its changes, without making any.")
@@ -79,8 +78,8 @@ async def upgrade(
 
     This command combines `pawl plan`, `pawl approve`, `pawl run` and `pawl report`. Use the
     separate commands for more options, or if another person approves the plan. pawl prompts again
-    at each point of no return, and pauses the run if you decline. Without a terminal and without
-    --yes, pawl prints the plan and exits with code 1.
+    before finalization and at any point of no return, and pauses the run if you decline. Without
+    a terminal and without --yes, pawl prints the plan and exits with code 1.
 
     Before the confirmation, pawl offers to rehearse the plan (see `pawl check rehearse`). If the
     rehearsal does not pass, the command ends with the exit code of `pawl check rehearse`.
@@ -199,7 +198,7 @@ async def _reach(goal: Goal, options: Options, config: Path | None, rehearse: bo
             return code
     if not (options.yes or await _confirm_plan(plan)):
         return exit_codes.FINDINGS
-    points = [s.approval for s in plan.steps if is_irreversible(s)]
+    points = [s.approval for s in plan.steps if s.is_point_of_no_return]
     await _approve(config, plan, "plan", *filter(None, points if options.yes else ()))
     return await _run_and_report(plan, goal, options, config, rehearse)
 

@@ -53,8 +53,9 @@ def step_blocker(plan: Plan, step: Step, view: RunState) -> str | None:
 
 def approval_request(plan: Plan, step: Step) -> str:
     """Return a message with a step's approval, its consequence and the command that grants it."""
+    subject = step.action.label if isinstance(step.action, PointOfNoReturn) else step.id
     return (
-        f"{step.id} needs the approval {step.approval}. {consequence(step)} To approve it: "
+        f"{subject} needs the approval {step.approval}. {consequence(step)} To approve it: "
         f"pawl approve {plan.digest[:12]} {step.approval}"
     )
 
@@ -64,11 +65,6 @@ def consequence(step: Step) -> str:
     if isinstance(step.action, PointOfNoReturn):
         return step.action.consequence
     return f"{step.why} User impact: {step.disruption or 'none'}."
-
-
-def is_irreversible(step: Step) -> bool:
-    """Return whether a step's approval passes a point of no return."""
-    return isinstance(step.action, PointOfNoReturn)
 
 
 def consequences(plan: Plan) -> dict[str, str]:

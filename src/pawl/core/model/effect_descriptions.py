@@ -14,7 +14,7 @@ STEP_TITLES = {
     "install-add-on": "{0.workload} {change} to {0.new}",
     "maintain-node": "Maintenance of {0.host}",
     "move-etcd-leader": "etcd leadership transfer from {0.away_from}",
-    "point-of-no-return": "Point of no return",
+    "point-of-no-return": "{0.label} approval",
     "preflight": "Preflight checks",
     "publish-template": "Template {change} to {0.target} in group {0.group}",
     "renew-certificates": "Certificate renewal on {0.host}",

@@ -19,6 +19,8 @@ QUORUM_LOST = (
 )
 HTTP1_IMPACT = "a request on a persistent HTTP/1.1 connection can fail when the API server exits"
 """HTTP/1.1 has no GOAWAY, and no API server flag prevents this (docs/project/benchmarks.md)."""
+DRAINED_RESTART_IMPACT = f"the server is drained first and re-added when ready; {HTTP1_IMPACT}"
+"""The smallest impact of an API server restart, behind a load balancer that pawl controls."""
 
 
 def in_upgrade_order(state: ClusterState, last: str = "") -> list[ApiServer]:
@@ -62,7 +64,7 @@ def disruption(host: str, state: ClusterState, config: Config) -> str:
     if balancer.kind == "virtual-ip":
         return failover
     if balancer.kind != "health":
-        return f"the server is drained first and re-added when ready; {HTTP1_IMPACT}"
+        return DRAINED_RESTART_IMPACT
     impact = _health_check_impact(state.installed(host, API_SERVER), balancer)
     return f"{impact}; {failover}" if balancer.address else impact
 

@@ -1,6 +1,6 @@
-"""Plans etcd snapshots: one before etcd changes, and one before each point of no return.
+"""Plans etcd snapshots: one before etcd changes, and one before each finalization.
 
-After a point of no return, restoring that snapshot may be the only rollback path, so the snapshot
+If a rollback after finalization is refused, only a restore remains, so the snapshot
 must exist, be verified, and lack at most the last few minutes of writes.
 `rollback.paths.with_rollback_paths` refers to a snapshot only if an earlier step of the same plan
 takes it. If the approval is delayed, `steps.backup.refresh_snapshot` takes a new snapshot.

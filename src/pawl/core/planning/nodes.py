@@ -180,8 +180,8 @@ def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version) -> Non
 
 def stage_nodes_early(draft: Draft, target: Version) -> None:
     """Stage the nodes' files together with those of the control plane, so that a failed transfer or
-    a rejected flag stops the run before the point of no return."""
-    why = "Stages the node's new binary and checks its flags before the point of no return."
+    a rejected flag stops the run before finalization."""
+    why = "Stages the node's new binary and checks its flags before finalization."
     for pool in sorted({*map(draft.state.pool_of, draft.state.nodes)}):
         if draft.includes("nodes") and draft.target.pool in ("", pool):
             _stage(draft, "control-plane", pool, target, why)

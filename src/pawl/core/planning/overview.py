@@ -13,6 +13,7 @@ from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.text import single_line
 from pawl.core.planning import render
+from pawl.core.planning.api_server_stops import DRAINED_RESTART_IMPACT
 from pawl.core.scheduling import predict
 
 ROLLBACK_METHODS = {
@@ -30,8 +31,7 @@ ROLLBACK_METHODS = {
 
 
 def text(plan: Plan) -> str:
-    """Return a summary of a plan: its versions, duration, downtime, phases, points of no return and
-    findings."""
+    """Return a plan's versions, duration, downtime, phases, approvals and findings."""
     lines = [render.title(plan), "", *render.aligned(key_facts(plan), indent="  "), ""]
     phases = [("PHASE", "STEPS", "TIME", "ROLLBACK"), *_phases(plan)]
     if plan.is_rollback:
@@ -39,25 +39,13 @@ def text(plan: Plan) -> str:
         lines += render.added_settings(plan)
     else:
         lines += render.aligned(phases, "  ")
-    points = [
-        f"  {s.approval or s.action.approval}: {s.action.consequence}"
-        for s in plan.steps
-        if isinstance(s.action, PointOfNoReturn)
-    ]
-    if points:
-        lines += ["", "Points of no return", *points]
-    lines += render.review_sections(plan)
-    if methods := dict.fromkeys(b.verified_by for b in plan.binaries if b.verified_by):
-        lines += ["", "Verification of binaries"]
-        for method in methods:
-            rows = [b for b in plan.binaries if b.verified_by == method]
-            others = {b.component for b in plan.binaries if b.verified_by not in ("", method)}
-            names = {b.component + (f" {b.version}" if b.component in others else "") for b in rows}
-            lines.append("  " + single_line(f"{', '.join(sorted(names))}: {method}"))
-    return "\n".join([*lines, *render.skipped_checks(plan), "", f"Digest {plan.digest}"])
+    if approvals := render.approvals(plan):
+        lines += ["", *approvals]
+    return "\n".join([*lines, *render.review_sections(plan), *render.skipped_checks(plan)])
 
 
-def key_facts(plan: Plan) -> list[tuple[str, str]]:
+def key_facts(plan: Plan, *, details: bool = False) -> list[tuple[str, str]]:
+    """Return the plan's figures as (label, value). `details` adds those that need no decision."""
     outages = [render.api_downtime(plan)] if plan.api_outages else []
     outages = [*outages, *render.client_downtime(plan)] or ["none expected"]
     facts = [("Duration", render.duration(plan))]
@@ -77,7 +65,8 @@ def key_facts(plan: Plan) -> list[tuple[str, str]]:
     restarts = [s for s in plan.steps if s.phase == "control-plane" and _has_impact(s)]
     restarts.sort(key=lambda s: not isinstance(s.action, ApiServerAction))
     impact = restarts[0].disruption if restarts else ""
-    if impact and not impact.startswith("none") and not plan.api_outages:
+    is_shown = details or impact != DRAINED_RESTART_IMPACT
+    if impact and is_shown and not impact.startswith("none") and not plan.api_outages:
         facts.append(("Restart impact", impact))
     undrained = {
         s.action.node for s in plan.steps if isinstance(s.action, NodeAction) and not s.action.drain
@@ -85,12 +74,13 @@ def key_facts(plan: Plan) -> list[tuple[str, str]]:
     if nodes := {s.action.node for s in plan.steps} - {"", *undrained}:
         facts.append(("Drains", f"{counted(len(nodes), 'node')}, respecting PodDisruptionBudgets"))
     facts += (("" if i else "Concurrency", line) for i, line in enumerate(render.concurrency(plan)))
-    facts += (("" if i else "Test traffic", single_line(s)) for i, s in enumerate(plan.probe_load))
+    for i, load in enumerate(plan.probe_load if details else ()):
+        facts.append(("" if i else "Test traffic", single_line(load)))
     facts += (("" if i else "Recorded", line) for i, line in enumerate(_recorded_versions(plan)))
     if readiness := render.rollback_readiness(plan):
         facts.append(("Readiness check", readiness))
-    if plan.notes:
-        relevant = sum(note.verdict != "does not apply" for note in plan.notes)
+    relevant = sum(note.verdict != "does not apply" for note in plan.notes)
+    if relevant or (details and plan.notes):
         checked = f"{counted(len(plan.notes), 'urgent note')} checked"
         result = f"{relevant} to review" if relevant else "none relevant to this cluster"
         facts.append(("Release notes", f"{checked}; {result}"))

@@ -138,7 +138,7 @@ def restart_counts(plan: Plan) -> str:
 
 
 def summary(plan: Plan) -> list[str]:
-    """Return summary lines with a plan's target, duration, restarts and points of no return."""
+    """Return summary lines with a plan's target, duration, restarts and approvals."""
     lines = [title(plan), f"{duration(plan)}."]
     if plan.restarts:
         lines.append(f"Maximum static pod restarts per control plane node: {restart_counts(plan)}.")
@@ -149,7 +149,7 @@ def summary(plan: Plan) -> list[str]:
     lines += (f"Concurrency: {line}." for line in concurrency(plan))
     if plan.probe_load:
         lines.append(f"Test traffic: {single_line('; '.join(plan.probe_load))}.")
-    return lines + points_of_no_return(plan)
+    return lines + approvals(plan)
 
 
 def added_settings(plan: Plan) -> list[str]:
@@ -181,10 +181,10 @@ def concurrency(plan: Plan) -> list[str]:
     return lines
 
 
-def points_of_no_return(plan: Plan) -> list[str]:
-    """Return one line for each point of no return, stating its consequences."""
+def approvals(plan: Plan) -> list[str]:
+    """Return one line for each finalization and point of no return, stating its consequences."""
     gates = [s.action for s in plan.steps if isinstance(s.action, PointOfNoReturn)]
-    return [f"Point of no return {g.approval}: {g.consequence}" for g in gates]
+    return [f"{g.label} ({g.approval}): {g.consequence}" for g in gates]
 
 
 def prediction_sources(plan: Plan) -> str:

@@ -25,12 +25,14 @@ _TEMPLATES = Path(__file__).parent / "templates"
 _RESULT_CLASSES = {True: "good", False: "bad", None: "open"}
 
 
-def render(report: Report) -> str:
-    """Return the report as an HTML document."""
+def render(report: Report, stylesheet: str = "") -> str:
+    """Return the report as an HTML document. `stylesheet` is a URL that replaces the inline styles,
+    which the web UI's content security policy forbids."""
     checks = report.metric_checks
     return render_template(
         _TEMPLATES / "report.html",
         title=f"{report.cluster}: {report.goal}",
+        stylesheet=stylesheet,
         byline=_byline(report),
         verdict=report.verdict.summary,
         verdict_class=_RESULT_CLASSES[report.verdict.ok],

@@ -32,6 +32,8 @@ take."""
 LONG_OUTAGE = 60.0
 """Downtime of an etcd member, in seconds, above which the report shows the duration next to the
 number of members down."""
+API_PROBES = {"api new": "new connections", "api reused": "reused connections"}
+"""The names and labels of the probes that send API requests as a client would."""
 WRITES_LOST, ETCD_CONSISTENCY = "acknowledged etcd writes lost", "etcd member ids and HashKV"
 
 
@@ -97,7 +99,7 @@ def evaluate_indicators(
         *_etcd((measured and measured.etcd) or EtcdStats(), etcd_rounds),
     ]
     route = "with failover" if ENDPOINT_PROBE in probes else "through the load balancer"
-    for name, label in (("api new", "new connections"), ("api reused", "reused connections")):
+    for name, label in API_PROBES.items():
         probe = probes.pop(name, ProbeStats(name=name))
         label = f"API {route}, {label}"
         indicators += [_failed_requests(probe, label), _latency(probe, label)]

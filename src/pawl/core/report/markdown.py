@@ -61,6 +61,9 @@ def render(report: Report, *, summary: bool = False) -> str:
         f"resumed {counted(report.resumed, 'time')}.",
         "",
     ]
+    indicators, *other_tables = tables(report)
+    if not summary:
+        lines += [f"## {indicators.title}", "", *table(indicators)]
     if report.applications:
         limit = MAX_SIMILAR_ROWS if summary else MAX_ROWS
         affected = application_table(report.applications, report.start, limit)
@@ -69,7 +72,7 @@ def render(report: Report, *, summary: bool = False) -> str:
     if summary and len(report.verdict.failed) > 1:
         lines += ["## Missed targets", "", *(f"- {markdown(f)}" for f in report.verdict.failed), ""]
     if not summary:
-        for t in tables(report):
+        for t in other_tables:
             lines += [f"## {t.title}", "", *table(t)]
         lines += ["## Notes", "", *(f"- {markdown(n)}" for n in notes(report)), ""]
     if report.follow_ups:

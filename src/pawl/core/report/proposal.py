@@ -143,11 +143,11 @@ def _plan_lines(plan: Plan) -> Iterator[str]:
     steps = counted(len(plan.steps), "step")
     yield f"Merging rolls out **{markdown(render.describe_target(plan))}**: {steps}, about {wall}."
     yield ""
-    irreversible = [s.action for s in plan.steps if isinstance(s.action, PointOfNoReturn)]
-    if irreversible:
-        yield "Merging also approves these points of no return:"
+    approved = [s.action for s in plan.steps if isinstance(s.action, PointOfNoReturn)]
+    if approved:
+        yield "Merging also approves these steps:"
         yield ""
-        yield from (f"- {markdown(g.consequence)}" for g in irreversible)
+        yield from (f"- {a.label}: {markdown(a.consequence)}" for a in approved)
         yield ""
     impacts = dict.fromkeys(s.disruption for s in plan.steps if s.disruption not in ("", "none"))
     yield f"User impact: {markdown('; '.join(impacts)) if impacts else 'none expected'}."

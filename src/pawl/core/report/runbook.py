@@ -42,7 +42,7 @@ def render_runbook(plan: Plan, find_owner: OwnerLookup, kubectl: Minor | None) -
     blocks += _section("## Prerequisites", _prerequisites(plan, kubectl), tasks=True)
     owners = _by_owner("###", _notices(plan, find_owner))
     blocks += ["## Owners to notify", *(owners or ["The plan has no findings about workloads."])]
-    blocks += _section("## Points of no return", render.points_of_no_return(plan) or ["None."])
+    blocks += _section("## Approvals", render.approvals(plan) or ["None."])
     blocks += [
         "## Procedure",
         "Approve the plan and start the run. If the run stops, `pawl run` continues it.",
@@ -88,7 +88,7 @@ def render_refusal(cluster: str, refused: Refused, find_owner: OwnerLookup) -> s
 
 def _impact(plan: Plan) -> Iterator[str]:
     label = ""
-    for name, value in overview.key_facts(plan):
+    for name, value in overview.key_facts(plan, details=True):
         label = name or label
         yield f"{label}: {value}"
     yield from render.maintenance(plan)
@@ -147,7 +147,7 @@ def _by_owner(heading: str, tasks: Iterable[tuple[str, str]]) -> list[str]:
 
 
 def _phases(steps: Sequence[Step]) -> list[list[Step]]:
-    """Split the steps where the phase changes and before each point of no return."""
+    """Split the steps where the phase changes and before each approval."""
     phases: list[list[Step]] = []
     for step in steps:
         is_boundary = step.approval or isinstance(step.action, PointOfNoReturn)
@@ -160,7 +160,7 @@ def _phases(steps: Sequence[Step]) -> list[list[Step]]:
 def _phase(steps: Sequence[Step], digest: str) -> Iterator[str]:
     first = steps[0]
     if isinstance(first.action, PointOfNoReturn):
-        yield f"**Point of no return.** {with_commands(first.action.consequence)}"
+        yield f"**{first.action.label}.** {with_commands(first.action.consequence)}"
         steps = steps[1:]
     if first.approval:
         yield "The run waits here. Test your workloads, and then approve the next step:"

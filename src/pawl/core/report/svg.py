@@ -85,7 +85,8 @@ def timeline(r: Report) -> dict[str, object]:
     groups: dict[tuple[str, str], list[int]] = {}
     for i, s in enumerate(r.steps):
         if s.start is not None:
-            groups.setdefault((s.phase, s.kind), []).append(i)
+            kind = "approval" if s.kind == "point-of-no-return" else s.kind
+            groups.setdefault((s.phase, kind), []).append(i)
     for (phase, kind), indexes in groups.items():
         c.label(f"{kind}" + (f" ×{len(indexes)}" if len(indexes) > 1 else ""), ROW)
         for i in indexes:
@@ -129,7 +130,7 @@ def timeline(r: Report) -> dict[str, object]:
             _probe(c, probe.name, probe.buckets)
         _probe(c, "control (the prober)", r.measured.control_buckets)
         if e := r.measured.etcd:
-            c.title("etcd as seen by clients")
+            c.title("etcd as seen by clients; red bars are incidents")
             c.label("write gaps", PROBE)
             for gap in e.gaps:
                 height = level(gap.ms) * (PROBE - 8)
@@ -145,12 +146,14 @@ def timeline(r: Report) -> dict[str, object]:
                 if c.x(end) - c.x(leader.at) > 90:
                     c.text("v", c.x(leader.at) + 4, c.y + 13, name)
             c.y += ROW
+            unplanned = {(i.subject, i.at) for i in r.incidents if i.kind == "etcd member outage"}
             for host in sorted({*e.ids_before, *e.ids_after}):
                 c.label(f"{host} down", ROW)
                 for d in e.down:
                     if d.host == host:
                         tooltip = f"{host} down for {d.seconds:.2f} s"
-                        c.bar(d.at, d.at + d.seconds, c.y + 3, ROW - 6, "bad", tooltip)
+                        css = "bad" if (host, d.at) in unplanned else "slow"
+                        c.bar(d.at, d.at + d.seconds, c.y + 3, ROW - 6, css, tooltip)
                 c.y += ROW
         for hole in r.measured.gaps:
             c.bar(hole.start, hole.end, 30, c.y - 30, "hole", "not measured")

@@ -16,7 +16,7 @@ from pawl.core.model.probe_records import Interval
 from pawl.core.planning.render import describe_target
 from pawl.core.report.applications import Downtime
 from pawl.core.report.incidents import HEALTH_WAIT, Incident, summary
-from pawl.core.report.indicators import Indicator
+from pawl.core.report.indicators import API_PROBES, Indicator
 from pawl.core.report.measured import ProbeResults
 from pawl.core.report.redundancy import API_SERVER
 from pawl.core.report.tracks import versions_after
@@ -207,6 +207,9 @@ def build_verdict(
     elif unknown := [f.description for f in figures if f.ok is None]:
         sentences.append(f"Not everything was measured: {unknown[0]}{_more(unknown)}.")
     elif not metric_failure and all(f.ok for f in availability):
+        api = [probe for probe in measured.probes if probe.name in API_PROBES]
+        failed, sent = sum(p.failed for p in api), sum(p.requests for p in api)
+        sentences.append(f"{failed:,} of {sent:,} API requests failed.")
         sentences.append("No etcd test write was lost, and all targets were met.")
     if metric_failure:
         sentences.append(f"A metric check failed: {metric_failure}")

@@ -19,7 +19,7 @@ def test_every_kind_of_step_has_a_predicted_time(kind: type[Action]) -> None:
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_every_kind_of_step_has_a_title_with_its_own_fields(kind: str) -> None:
-    assert set(re.findall(r"{0\.(\w+)", STEP_TITLES[kind])) <= set(KINDS[kind].__struct_fields__)
+    assert set(re.findall(r"{0\.(\w+)", STEP_TITLES[kind])) <= set(dir(KINDS[kind]))
 
 
 def test_every_kind_of_step_has_an_executor() -> None:

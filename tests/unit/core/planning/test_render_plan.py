@@ -33,7 +33,7 @@ def test_text_contains_every_step_finding_approval_and_the_digest() -> None:
         assert step.why in text
         assert step.risk in text
     assert "PAWL-W113" in text
-    assert "Point of no return etcd-last-member" in text
+    assert "Finalization (etcd-last-member)" in text
     assert "rollback   old-binary" in text
     assert PLAN.digest in text
     assert "Kubernetes 1.36.0 -> 1.37.0, etcd 3.5.33 -> 3.6.14" in text

@@ -86,7 +86,16 @@ def test_indicators_are_unmeasured_without_a_prober() -> None:
 
 def test_successful_verdict_claims_only_the_measured_writes() -> None:
     verdict = build_verdict("done", "Done.", (), _measured(before=5.0, during=5.0).measured)
-    assert verdict.summary == "Done. No etcd test write was lost, and all targets were met."
+    assert verdict.summary == (
+        "Done. 0 of 30 API requests failed. No etcd test write was lost, and all targets were met."
+    )
+
+
+def test_indicators_directly_follow_the_verdict() -> None:
+    report = _measured(before=5.0, during=5.0)
+    page = html.render(report)
+    assert page.index('class="tiles"') < page.index("<h2")
+    assert markdown.render(report).split("\n## ")[1].startswith("Indicators")
 
 
 def test_failed_request_determines_the_verdict() -> None:

@@ -82,13 +82,22 @@ class Soak(Gate, frozen=True, kw_only=True, tag="soak"):
 
 
 class PointOfNoReturn(Gate, frozen=True, kw_only=True, tag="point-of-no-return"):
-    """Wait for an operator to approve a point of no return. `consequence` describes the rollback
-    option that is lost after this step."""
+    """Wait for an operator to approve a finalization or a point of no return. `consequence`
+    describes the rollback option that is lost after this step.
+
+    Stored plans and step IDs use the tag "point-of-no-return" for both. Messages use `label`.
+    """
 
     SECONDS = 11.0  # For its checks, without the wait for the approval.
 
     approval: str
     consequence: str
+
+    @property
+    def label(self) -> str:
+        """The name for users. A finalization can be rolled back, but an add-on upgrade that needs
+        an approval cannot."""
+        return "Point of no return" if self.approval.startswith("add-on-") else "Finalization"
 
 
 class VerifyUpgrade(Action, frozen=True, kw_only=True, tag="verify"):

@@ -14,16 +14,8 @@ _SHUTDOWN_CHECKS = ("/readyz", "/readyz/shutdown")
 
 
 class LoadBalancerConfig(Section, frozen=True, kw_only=True):
-    """The load balancer in front of the API servers. `haproxy`: pawl controls HAProxy through its
-    runtime socket over SSH. `health`: any load balancer that pawl cannot drain, such as a cloud
-    provider's. If such a load balancer checks /readyz, it stops using an API server during that
-    server's shutdown delay. If you set `address` with the kind `health`, the load balancer runs on
-    each control plane node, and pawl moves the virtual IP away before it changes a node. `local`: a
-    proxy that tries the next API server when a connection is refused, such as kubespray's per-node
-    proxy or nginx (`stream`). `virtual-ip`: a virtual IP managed by keepalived or kube-vip, which
-    pawl moves off a node before it stops the API server. `aws-nlb` and `aws-elb`: an AWS Network or
-    Classic Load Balancer, whose targets pawl deregisters and registers through the AWS API (see
-    docs/how-to/aws.md)."""
+    """The load balancer in front of the API servers. docs/how-to/load-balancers.md describes each
+    kind."""
 
     kind: balancing.Kind = "haproxy"
     """Type of the load balancer."""

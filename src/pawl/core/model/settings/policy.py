@@ -22,7 +22,7 @@ from pawl.core.model.settings.section import (
 
 class BackupConfig(Section, frozen=True, kw_only=True):
     """Storage of etcd snapshots. A backup directory is required for every plan that changes etcd or
-    passes a point of no return, because those plans take a snapshot."""
+    finalizes a minor version, because those plans take a snapshot."""
 
     directory: LocalPath = ""
     """Local directory in which pawl stores etcd snapshots."""
@@ -172,7 +172,7 @@ class PolicyConfig(Section, frozen=True, kw_only=True):
         "control-plane-finalize",
     )
     """Approvals that you must give with `pawl approve`. In an upgrade across several minor
-    versions, each point of no return needs its own approval."""
+    versions, each finalization needs its own approval."""
     reboot: RebootPolicy = "never"
     """Whether a node reboots while pawl has drained it. `if-required` reboots the node if
     a reboot is pending after its `after_drain` hooks. `--reboot` overrides this setting."""

@@ -28,7 +28,7 @@ class WebUiConfig(Section, frozen=True, kw_only=True):
     """Groups that may view the web UI. If the list is empty, every signed-in user has read
     access."""
     approve: tuple[str, ...] = ()
-    """Groups that may approve plans and points of no return."""
+    """Groups that may approve plans and their steps."""
     operate: tuple[str, ...] = ()
     """Groups that may start, pause, resume and abort runs."""
     require_second_approver: bool = False

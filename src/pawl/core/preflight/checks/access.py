@@ -79,7 +79,7 @@ def etcd_access(facts: Facts) -> Iterator[Finding]:
             "etcd",
             "is not accessible to pawl, so the plan takes no snapshot. Only a backup can undo a "
             "minor version upgrade of the control plane.",
-            "Back up etcd with its own tooling before you approve the point of no return, or add "
+            "Back up etcd with its own tooling before you approve the finalization, or add "
             "the `etcd` section to pawl.yaml.",
             warn=True,
         )

@@ -197,16 +197,16 @@ def two_step(facts: Facts) -> Iterator[Finding]:
     elif span[0] < EMULATION_FLOOR:
         last = min(target.minor_line, EMULATION_FLOOR)
         why = f"API servers cannot emulate a version before {EMULATION_FLOOR}"
-        remedy = "Check the canary during its soak, before you approve the point of no return."
+        remedy = "Check the canary during its soak, before you approve the finalization."
     else:
         return
-    if facts.replaced_groups("control-plane"):  # Its point of no return precedes the canary.
+    if facts.replaced_groups("control-plane"):  # Its finalization approval precedes the canary.
         remedy = "Upgrade a test cluster with the same template first."
     yield finding(
         "C005",
         "control plane",
         f"{why}, so each minor upgrade up to {last} starts with a canary API server. Rolling the "
-        "canary back to the old binary is best effort. After the point of no return, a rollback "
+        "canary back to the old binary is best effort. After finalization, a rollback "
         "requires a readiness check.",
         remedy,
         warn=True,
