@@ -52,11 +52,10 @@ nav:
           - how-to/kubespray.md
           - how-to/systemd-units.md
           - how-to/air-gap.md
-          - how-to/release-data.md
           - how-to/uninstall.md
       - Prepare:
           - how-to/status.md
-          - how-to/choose-version.md
+          - how-to/release-data.md
           - how-to/release-notes.md
           - how-to/lint.md
           - how-to/scan.md
@@ -64,7 +63,6 @@ nav:
           - how-to/notifications.md
       - Upgrade:
           - how-to/rehearse.md
-          - how-to/runbook.md
           - how-to/run.md
           - how-to/concurrency.md
           - how-to/machine-groups.md

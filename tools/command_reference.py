@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import inspect
+from collections import defaultdict
 from collections.abc import Iterator
 
 from cyclopts import App
@@ -18,7 +19,7 @@ from pawl.cli.options import CONFIG, format_default
 INTRO = """\
 # Commands
 
-Every command has `--help` with examples; this page is generated from the same text. Cluster
+This page is generated from the text of `--help`, which has more examples. Cluster
 commands read `--config FILE` (`-c`), which defaults to `$PAWL_CONFIG`, then `./pawl.yaml`. With
 `-o json` or `-o yaml`, standard output is machine-readable and messages go to standard error.
 Every command accepts `-v` and `-vv` for
@@ -37,8 +38,7 @@ Every command accepts `-v` and `-vv` for
 | 130 | The command was stopped safely by a signal. |
 | 141 | The output pipe was closed. |
 
-If several exit codes apply, code 2 takes precedence over 3, and code 3 over 1. Command-specific
-meanings are described with each command below.
+If several exit codes apply, code 2 takes precedence over 3, and code 3 over 1.
 
 ## Environment
 
@@ -58,14 +58,6 @@ meanings are described with each command below.
 pawl sets these variables for [hooks](../how-to/node-maintenance.md#define-hooks): `PAWL_CLUSTER`,
 `PAWL_RUN`, `PAWL_HOOK`, `PAWL_OPERATION`, `PAWL_NODE`, `PAWL_NODE_RETURNS`, `PAWL_HOST`,
 `PAWL_ADDRESS`, `PAWL_POOL`, `PAWL_FROM_VERSION` and `PAWL_TO_VERSION`.
-
-## Shell completion
-
-```shell
-pawl config completion bash > /etc/bash_completion.d/pawl
-pawl config completion zsh > ~/.zfunc/_pawl                          # a directory in $fpath
-pawl config completion fish > ~/.config/fish/completions/pawl.fish
-```
 """
 
 PAGES = {
@@ -95,13 +87,13 @@ PAGES = {
 def reference() -> str:
     """Return the text of docs/reference/commands.md."""
     parts = [INTRO]
+    described: dict[str, str] = {}
     for group in dict.fromkeys(g for g, *_ in COMMANDS):
-        parts.append(f"## {group}\n\n| Command | Purpose |\n| --- | --- |")
-        mine = [(name, line) for g, name, _, line in COMMANDS if g == group]
-        parts[-1] += "".join(f"\n| [`{name}`]({PAGES[name]}) | {line} |" for name, line in mine)
-        parts[-1] += "\n"
-        for name, _ in mine:
-            parts += [_section(path, command) for path, command in leaves(app[name], name)]
+        names = [name for g, name, _, _ in COMMANDS if g == group]
+        guides = ", ".join(f"[`{name}`]({PAGES[name]})" for name in names)
+        parts.append(f"## {group}\n\nGuides: {guides}\n")
+        for name in names:
+            parts += [_section(path, leaf, described) for path, leaf in leaves(app[name], name)]
     return "\n".join(parts)
 
 
@@ -114,18 +106,26 @@ def leaves(command: App, path: str) -> Iterator[tuple[str, App]]:
             yield from leaves(command[word], f"{path} {word}")
 
 
-def _section(path: str, command: App) -> str:
+def _section(path: str, command: App, described: dict[str, str]) -> str:
+    """Return a command's section. `described` maps each option's text to the first command that has
+    it, so that later commands only refer to that one. This function updates it."""
     arguments = [a for a in command.assemble_argument_collection(parse_docstring=True) if a.show]
     words = [a for a in arguments if not a.names[0].startswith("-")]
     options = [a for a in arguments if a not in words]
     usage = [f"pawl {path}", *(_word(a) for a in words)]
     usage += [f"{a.names[0]} VALUE" for a in options if a.required]
-    rows = [_row(a) for a in (*words, *options) if a.parameter.help != CONFIG]
+    items, shared = [], defaultdict(list)
+    for argument in (a for a in (*words, *options) if a.parameter.help != CONFIG):
+        item = _item(argument)
+        is_shareable = argument in options and "--output" not in argument.names
+        first = described.setdefault(item, path) if is_shareable else path
+        if first == path:
+            items.append(item)
+        else:
+            shared[first].append(f"`{argument.names[0]}`")
+    items += [f"- {', '.join(names)}: As in `pawl {first}`." for first, names in shared.items()]
     text = f"### {' '.join(usage)}\n\n{_prose(command.help)}\n"
-    if rows:
-        text += "\n| Argument | Description | Default |\n| --- | --- | --- |\n"
-        text += "\n".join(rows) + "\n"
-    return text
+    return text + "\n" + "\n".join(items) + "\n" if items else text
 
 
 def _prose(help_text: str) -> str:
@@ -138,7 +138,9 @@ def _prose(help_text: str) -> str:
     description, _, examples = text.partition("For example:\n")
     if not examples:
         return description.strip()
-    shown = "\n".join(line.removeprefix("    ") for line in examples.strip("\n").splitlines())
+    first, *others = (line.removeprefix("    ") for line in examples.strip("\n").splitlines())
+    # An example without a comment only repeats an option.
+    shown = "\n".join([first, *(line for line in others if "#" in line)])
     return f"{description.strip()}\n\n```shell\n{shown.strip()}\n```"
 
 
@@ -147,13 +149,16 @@ def _word(argument: Argument) -> str:
     return name if argument.required else f"[{name}]"
 
 
-def _row(argument: Argument) -> str:
+def _item(argument: Argument) -> str:
     names = ", ".join(f"`{n}`" for n in argument.names)
     description = " ".join((argument.parameter.help or "").split())
+    default = _default(argument)
     if choices := argument.get_choices():
-        description = f"{description} One of {', '.join(choices)}.".strip()
-    default = "required" if argument.required else _default(argument)
-    return f"| {names} | {description.replace('|', '&#124;')} | {default} |"
+        values = ", ".join(f"{c} (default)" if c == default else c for c in choices)
+        description = values if "--output" in argument.names else f"{description} One of {values}."
+    elif default:
+        description += f" Default: {default}."
+    return f"- {names}: {description.strip()}"
 
 
 def _default(argument: Argument) -> str:

@@ -49,18 +49,6 @@ load_balancer: {host: lb}
 backup: {directory: backups}
 ```
 
-pawl also validates the contents of key, certificate and known_hosts files. For example, pawl
-reports a key that has a passphrase or does not match its certificate.
-
-Each error names the setting, the problem and the fix:
-
-```text
-$ pawl config check
-pawl: pawl.yaml:
-  - ssh.prot: unknown key; did you mean `port`?
-  - api.endpoint: `http://198.18.0.10:6443` is not https; pawl requires TLS for the API, use …
-```
-
 ## What pawl expects of a cluster
 
 - **Every host** that is upgraded in place runs Linux with systemd and is reachable over SSH.
@@ -74,9 +62,6 @@ pawl: pawl.yaml:
 - **kube-proxy** has the same requirements if it runs directly on the hosts. kubeadm upgrades its
   own kube-proxy DaemonSet. pawl does not upgrade any other kube-proxy DaemonSet.
 - **etcd members** serve clients over TLS, and you have a client certificate.
-- **Multiple API servers** are behind a load balancer. HAProxy needs a runtime socket with
-  `level admin`, and `socat` on its host. [Other load balancers](#load_balancer) are also supported.
-- **Replacing machines** requires [machine groups](../how-to/machine-groups.md) instead of SSH.
 
 ```text
 # /etc/sudoers.d/pawl. sudo logs each change as a separate command. Frequent reads go through
@@ -107,7 +92,7 @@ def _section(
     parts.append(textwrap.dedent(inspect.getdoc(struct) or "").strip() + "\n")
     hints = get_type_hints(struct, include_extras=True)
     meanings = _field_docstrings(struct)
-    parts.append("| Setting | Type | Default | Description |\n| --- | --- | --- | --- |")
+    rows, links = [], []
     inner: list[tuple[str, type[msgspec.Struct]]] = []
     for info in msgspec.structs.fields(struct):
         hint = hints[info.name]
@@ -118,17 +103,23 @@ def _section(
         if section:
             key_path = f"{path}.{info.encode_name}" if path else info.encode_name
             inner.append((f"{key_path}.NAME" if named else key_path, section))
-            meaning = meaning or _first_sentence(section)
-        default = _default(info, hint)
-        parts.append(f"| `{info.encode_name}` | {_value(hint)} | {default} | {meaning} |")
-    parts.append("")
+        if section and not meaning:  # The section's own heading describes it.
+            anchor = inner[-1][0].replace(".", "").lower()
+            note = " (required)" if info.required else " (list)" if item is not None else ""
+            links.append(f"[`{info.encode_name}`](#{anchor}){note}")
+        else:
+            default = _default(info, hint)
+            rows.append(f"| `{info.encode_name}` | {_value(hint)} | {default} | {meaning} |")
+    if rows:
+        parts += [
+            "| Setting | Type | Default | Description |\n| --- | --- | --- | --- |",
+            *rows,
+            "",
+        ]
+    if links:
+        parts.append(f"Sections: {', '.join(links)}\n")
     for name, section in inner:
         _section(section, name, parts, seen)
-
-
-def _first_sentence(section: type[msgspec.Struct]) -> str:
-    text = " ".join((inspect.getdoc(section) or "").split())
-    return f"{text.split('. ')[0].rstrip('.')}."
 
 
 def _value(hint: Any) -> str:
@@ -155,7 +146,7 @@ def _value(hint: Any) -> str:
 def _default(info: msgspec.structs.FieldInfo, hint: Any) -> str:
     if info.required:
         return "required"
-    if info.default is msgspec.NODEFAULT or info.default is None:
+    if info.default is msgspec.NODEFAULT or info.default in (None, "", ()):
         return ""
     if structure.is_duration(hint):
         return f"`{format_duration_setting(info.default)}`"

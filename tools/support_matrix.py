@@ -1,18 +1,16 @@
-"""Generate docs/reference/support.md, the matrix of supported upgrades.
+"""Generate docs/reference/support.md, with the test status and the recorded results.
 
-An upgrade is "simulated" only if `simulated_upgrades` lists it, because
-tests/slow/test_support_matrix.py plans and runs each entry of that list. It is "tested on a real
-cluster" only if the last passing run of a shard measured it (shard_records.py).
+The page calls an upgrade "simulated" only because `simulated_upgrades` lists it, and
+tests/slow/test_support_matrix.py plans and runs each entry of that list.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from itertools import pairwise
-from pathlib import Path
 from typing import NamedTuple
 
-from shard_records import RECORDS, Record, Result, read_records
+from shard_records import Record, Result
 from tiers import SHARDS
 
 from pawl.core.model.version import Minor
@@ -21,11 +19,10 @@ from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.release_data.store import default_release_data
 
 LAYOUTS = ("kubeadm", "kubespray", "systemd")
-REAL, SIMULATED, UNSUPPORTED = "**tested on a real cluster**", "simulated", "unsupported"
 
 
 class Upgrade(NamedTuple):
-    """One cell of the matrix. `project` is "kubernetes" or "etcd"; equal minors mean a patch."""
+    """One kind of upgrade. `project` is "kubernetes" or "etcd"; equal minors mean a patch."""
 
     project: str
     source: Minor
@@ -34,7 +31,7 @@ class Upgrade(NamedTuple):
 
 
 def tested_upgrades(result: Result) -> set[Upgrade]:
-    """Return the cells that a run has tested."""
+    """Return the upgrades that a run has tested."""
     pairs = {"kubernetes": result.kubernetes, "etcd": result.etcd}
     return {
         Upgrade(project, Minor.parse(before), Minor.parse(after), result.layout)
@@ -71,34 +68,9 @@ def simulated_upgrades() -> list[Upgrade]:
     ]
 
 
-def support_page(directory: Path = RECORDS) -> str:
-    """Return the Markdown of docs/reference/support.md for the shard records in `directory`."""
-    records = read_records(directory)
-    results = [result for record in records.values() for result in record.results]
-    status = dict.fromkeys(simulated_upgrades(), SIMULATED)
-    passed = (r for r in results if r.failed_api_requests == r.lost_writes == 0)
-    status |= {upgrade: REAL for result in passed for upgrade in tested_upgrades(result)}
-    return _PAGE.format(
-        kubernetes=_matrix("kubernetes", status),
-        etcd=_matrix("etcd", status),
-        results=_results(records),
-        shards=_shards(records),
-        first_emulating=EMULATION_FLOOR + 1,
-    )
-
-
-def _matrix(project: str, status: dict[Upgrade, str]) -> str:
-    """Return the table of one project: single minors, then patches, then several minors."""
-    pairs = {(u.source, u.target) for u in status if u.project == project}
-    known = minors(project)
-    rows = [[f"from versions before {known[0]}", *[UNSUPPORTED] * len(LAYOUTS)]]
-    for source, target in sorted(pairs, key=lambda p: (p[1] - p[0] != 1, p[1] != p[0], p)):
-        name = f"{source} → {target}" if source != target else f"{source}, patch release"
-        name += " in one plan" if target - source > 1 else ""
-        cells = (status.get(Upgrade(project, source, target, x), "not tested") for x in LAYOUTS)
-        rows.append([name, *cells])
-    rows.append([f"to versions after {known[-1]}", *[UNSUPPORTED] * len(LAYOUTS)])
-    return markdown_table(["Upgrade", *LAYOUTS], rows)
+def support_page(records: dict[str, Record], status_table: str) -> str:
+    """Return the Markdown of docs/reference/support.md."""
+    return _PAGE.format(status=status_table, results=_results(records), shards=_shards(records))
 
 
 def _results(records: dict[str, Record]) -> str:
@@ -136,37 +108,18 @@ def markdown_table(header: list[str], rows: Iterable[list[str]]) -> str:
 
 
 _PAGE = """\
-# Supported versions
+# Supported versions and test status
 
-<!-- `make pages` generates this page with tools/support_matrix.py. Do not edit it. -->
+<!-- `make pages` generates this page with tools/support_table.py. Do not edit it. -->
 
-| Status | Meaning |
-| --- | --- |
-| **tested on a real cluster** | A [test cluster](../project/lab.md) completed the upgrade under \
-load, with no lost etcd writes and no failed API requests ([results](#results-on-real-clusters)). |
-| simulated | A test plans and runs the upgrade in pawl's simulator, checking the order of \
-steps, quorum and version skew. The simulator runs no real binaries and no host scripts. |
-| unsupported | The upgrade is neither tested nor simulated. For a newer version, see \
-[untested minor versions](../how-to/release-data.md#plan-an-untested-minor-version). |
+## Test status
 
-pawl also plans the patch upgrades and multi-minor upgrades that the tables do not list, if both \
-versions are within the supported range.
+Each link leads to a recorded run on a real [test cluster](../project/lab.md). pawl's simulator, \
+which runs no real binaries or host scripts, also covers every minor upgrade in these ranges, for \
+kubeadm, Kubespray and systemd units. Older versions are unsupported, and newer ones need \
+[`--allow-untested`](../how-to/release-data.md#plan-an-untested-minor-version).
 
-## Kubernetes
-
-In an upgrade to Kubernetes {first_emulating} or later, the API servers first emulate the old \
-minor version and can be rolled back safely. In an upgrade to an older version, pawl first \
-upgrades one API server as a [canary](../explanation/planning.md). Rolling back that canary is not \
-guaranteed to work.
-
-{kubernetes}
-
-## etcd
-
-Each column is an installation method. etcd runs as a static pod with kubeadm, and as a systemd \
-unit otherwise.
-
-{etcd}
+{status}
 
 ## Results on real clusters
 

@@ -1,7 +1,7 @@
-"""Generate the README's support table. Each entry links to a recorded run or is listed as untested.
+"""Generate the test status table of docs/reference/support.md, and its summary in the README.
 
 A version is tested if a record contains its upgrade. Any other entry is tested if a shard that
-names it in `Tier.covers` has a record.
+names it in `Tier.covers` has a record. Other pages link to this table instead of repeating it.
 """
 
 from __future__ import annotations
@@ -11,11 +11,12 @@ from itertools import pairwise
 from pathlib import Path
 
 from shard_records import RECORDS, Record, read_records
-from support_matrix import markdown_table, minors, tested_upgrades
+from support_matrix import markdown_table, minors, support_page, tested_upgrades
 from tiers import SHARDS
 
 from pawl.core.release_data.store import default_release_data
 
+_PAGE = "docs/reference/support.md"
 ENTRIES = {
     "Installers": ("kubeadm", "Kubespray", "systemd units", "machine templates", "kOps"),
     "Hosts": ("Debian VMs", "Ubuntu", "Red Hat family"),
@@ -24,18 +25,84 @@ ENTRIES = {
     "Load balancers": ("HAProxy", "keepalived", "kube-vip", "others that check `/readyz`"),
     "Workstations": ("Linux", "SSH through a bastion", "macOS"),
 }
+GAPS = {
+    "Kubernetes": "The data for 1.38 comes from 1.38.0-rc.0, and has no checksums, release notes, "
+    "add-on ranges or new `lint --fix` conversions.",
+    "etcd": "The downgrade to 3.4 is only simulated in machine groups. The link check has run with "
+    "three members of 3.4 to 3.6.",
+    "Rollbacks": "Kubespray and systemd units after finalization, and the manual restore without "
+    "SSH, are untested. The repair of etcd, systemd units and machine groups, and a rollback that "
+    "skips a dead worker, are only simulated.",
+    "Installers": "The Kubespray test (2.31) omits Calico, IPVS, NodeLocal DNSCache, dedicated "
+    "etcd hosts, a later `upgrade-cluster.yml` and `etcd_binary_checksum`. Systemd units with etcd "
+    "on plain HTTP are untested.",
+    "Hosts": "No physical machine or enforcing SELinux has been tested. RPM support has run only "
+    "with test packages, `needs-restarting` with a stub, and the watchdog on kubeadm nodes.",
+    "Runtimes": "containerd was upgraded only from 1.6 to 2.1.9, with the lab's own builds. Docker "
+    "20.10 ran on one node, with cri-dockerd 0.3.20.",
+    "Network plugins": "Cilium was upgraded from 1.18 to 1.19, without Envoy or Hubble. Its agents "
+    "are Ready before they have loaded their BPF programs, so existing pods can recover after a "
+    "rollback has ended. Calico and flannel have not been upgraded through `add_ons`.",
+    "Load balancers": "keepalived failed over between two machines, but not in a complete upgrade. "
+    "kube-vip has only an [unrecorded test](../project/benchmarks.md#other-observations) as a "
+    "static pod in ARP mode.",
+    "Cloud providers": "The AWS, Terraform, kOps and CloudFormation integrations have run only "
+    "against an emulated AWS API. No cloud load balancer has been tested.",
+    "Large clusters": "More than a few nodes, concurrent node upgrades, workers that join or fail, "
+    "`--node` and `--confirm-nodes` are only simulated.",
+    "Add-ons": "OCI charts, upgrades through Argo CD or Flux, cloud controller managers, Rook Ceph "
+    "and Longhorn are only simulated.",
+    "Maintenance": "The only real `pawl maintain` plan was a containerd upgrade. The example hooks "
+    "are untested.",
+    "Rehearsals": "Kubernetes before 1.30, 1.35, KMS, cloud providers, persistent volumes and "
+    "arm64 are untested.",
+    "Monitoring": "A running prometheus-operator, the Grafana dashboard, the scan CronJob's pod "
+    "and faults that need `chaos-daemon` are untested.",
+    "Official releases": "The test clusters use mirrors, so the official binaries, signatures, "
+    "packages, images and release notes are untested. `official-releases.yml` checks them.",
+    "CI workflows": "No workflow has run on GitHub or GitLab. The Argo Workflows template has run "
+    "only with simulated clusters.",
+}
+"""The limits of the tests, by area. Shard records cannot show them."""
+
+
+def status_page(directory: Path = RECORDS) -> str:
+    """Return docs/reference/support.md for the shard records in `directory`."""
+    rows, gaps = [], dict(GAPS)
+    for area, tested, untested in _rows(directory):
+        gap = gaps.pop(area, "") or gaps.pop(area.split()[0], "")
+        rows.append([area, tested.replace(_PAGE, ""), untested, gap])
+    rows += [[area, "", "", gap] for area, gap in gaps.items()]
+    table = markdown_table(["Area", "Tested", "Untested", "Limits of the tests"], rows)
+    return support_page(read_records(directory), table)
 
 
 def with_support_table(readme: str, directory: Path = RECORDS) -> str:
     """Return the README's text with the support table for the shard records in `directory`."""
+    before, after = re.split(r"(?m)^\| Area \|.*(?:\n\|.*)*", readme)
+    return before + markdown_table(["Area", "Tested", "Untested"], _rows(directory)) + after
+
+
+def _rows(directory: Path) -> list[list[str]]:
     records = dict(sorted(read_records(directory).items(), key=lambda item: item[1].date))
     newest = {entry: shard for shard in records for entry in SHARDS[shard].covers}
     rows = [_versions_row(project, records) for project in ("Kubernetes", "etcd")]
+    rows.append(_rollbacks_row(records))
     for area, entries in ENTRIES.items():
         tested = (_link(entry, newest[entry]) for entry in entries if entry in newest)
         rows.append([area, ", ".join(tested), ", ".join(e for e in entries if e not in newest)])
-    before, after = re.split(r"(?m)^\| Area \|.*(?:\n\|.*)*", readme)
-    return before + markdown_table(["Area", "Tested", "Untested"], rows) + after
+    return rows
+
+
+def _rollbacks_row(records: dict[str, Record]) -> list[str]:
+    links = {
+        upgrade: _link(f"{upgrade.source} → {upgrade.target}", shard)
+        for shard, record in records.items()
+        for result in record.results
+        for upgrade in tested_upgrades(result)
+        if upgrade.project == "kubernetes" and upgrade.source > upgrade.target
+    }
+    return ["Rollbacks", ", ".join(links[upgrade] for upgrade in sorted(links)), "other versions"]
 
 
 def _versions_row(project: str, records: dict[str, Record]) -> list[str]:
@@ -65,4 +132,4 @@ def _versions_row(project: str, records: dict[str, Record]) -> list[str]:
 
 
 def _link(text: str, shard: str) -> str:
-    return f"[{text}](docs/reference/support.md#shard-{shard})"
+    return f"[{text}]({_PAGE}#shard-{shard})"

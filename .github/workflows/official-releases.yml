@@ -1,5 +1,5 @@
 # Fetches and verifies the official binaries, packages and image tags that default plans use.
-# This job has never run. Once it passes, remove the label here and in docs/project/limitations.md.
+# This job has never run. Once it passes, remove the label here and in tools/support_table.py.
 name: official releases
 on:
   schedule:

@@ -13,7 +13,7 @@ import pytest
 from command_reference import leaves, reference
 from cyclopts import App, MissingArgumentError
 from shard_records import write_record
-from support_matrix import REAL, support_page
+from support_table import status_page
 
 from pawl.cli.application import app
 from pawl.cli.command_list import COMMANDS
@@ -38,25 +38,22 @@ def test_command_reference_is_up_to_date() -> None:
 
 
 def test_support_matrix_is_up_to_date() -> None:
-    assert (ROOT / "docs/reference/support.md").read_text() == support_page(), "run `make pages`"
+    assert (ROOT / "docs/reference/support.md").read_text() == status_page(), "run `make pages`"
 
 
-@pytest.mark.parametrize(("failed", "real_cells"), [(0, 1), (1, 0)])
-def test_support_matrix_marks_only_recorded_clean_runs_as_real(
-    tmp_path: Path, failed: int, real_cells: int
-) -> None:
+def test_only_recorded_upgrades_are_listed_as_tested(tmp_path: Path) -> None:
     result: dict[str, object] = {"layout": "kubespray", "note": ""}
     result |= {"kubernetes": ["1.27.1", "1.28.2"], "etcd": ["3.5.9", "3.5.9"], "seconds": 61}
     result |= {"control_planes": 3, "etcd_members": 3, "etcd_writes": 9, "lost_writes": 0}
-    result |= {"api_requests": 9, "failed_api_requests": failed}
+    result |= {"api_requests": 9, "failed_api_requests": 1}
     (tmp_path / "run.json").write_bytes(msgspec.json.encode(result))
     (records := tmp_path / "records").mkdir()
     write_record("layouts", "0123abcd", tmp_path, records)
-    page = support_page(records)
+    page = status_page(records)
     assert re.search(r"(?m)^\| `layouts` .* commit `0123abcd` \|$", page)
     assert re.search(r"(?m)^\| `faults` .* No record \|$", page)
-    rows = [row for row in page.splitlines() if f"{REAL} | simulated" in row]
-    assert rows == [f"| 1.27 → 1.28 | simulated | {REAL} | simulated |"] * real_cells
+    assert re.findall(r"\[([\d.]+ → [\d.]+)\]\(#shard-(\w+)", page) == [("1.27 → 1.28", "layouts")]
+    assert "| 1 of 9 |" in page, "the results show the failed requests"
 
 
 def test_every_variable_that_the_code_reads_is_documented() -> None:
@@ -210,3 +207,7 @@ def test_shell_blocks_and_docstrings_name_only_existing_commands() -> None:
     for path in (ROOT / "src").rglob("*.py"):
         named.update(re.findall(r"`pawl\s+([a-z][\w-]*)", path.read_text()))
     assert named == {name for _, name, _, _ in COMMANDS}
+
+
+def test_readme_has_at_most_800_words() -> None:
+    assert len((ROOT / "README.md").read_text().split()) <= 800
