@@ -56,7 +56,7 @@ GAPS = {
     "are untested.",
     "Rehearsals": "Kubernetes before 1.30, 1.35, KMS, cloud providers, persistent volumes and "
     "arm64 are untested.",
-    "Monitoring": "A running prometheus-operator, the Grafana dashboard, the scan CronJob's pod "
+    "Monitoring": "A running kube-prometheus, the Grafana dashboard, the scan CronJob's pod "
     "and faults that need `chaos-daemon` are untested.",
     "Official releases": "The test clusters use mirrors, so the official binaries, signatures, "
     "packages, images and release notes are untested. `official-releases.yml` checks them.",

@@ -221,6 +221,10 @@ def test_upgrade_changes_nothing_if_the_plan_is_not_confirmed(sandbox: Path) -> 
     assert "nothing to run" in pawl(sandbox, "run", code=4)
 
 
+def test_check_versions_reads_the_cluster_in_the_current_directory(sandbox: Path) -> None:
+    assert f"Kubernetes {OLD} on" in pawl(sandbox, "check", "versions", "--at", "2027-01-01")
+
+
 def test_upgrade_prompts_at_the_start_and_at_the_point_of_no_return(sandbox: Path) -> None:
     code, output = upgrade_on_a_terminal(sandbox, "y", "yes")
     assert (code, "without incidents" in output) == (0, True)

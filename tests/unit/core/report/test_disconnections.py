@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from pawl.core.model import probe_records as ev
 from pawl.core.model.events import AnyEvent, HostStatus, RunStarted, StepDone, StepStarted
-from pawl.core.report import markdown
+from pawl.core.report import html, markdown
 from pawl.core.report.disconnections import measure_while_connected
 from pawl.core.report.incidents import Incident
 from pawl.core.report.report import Report, build
@@ -127,3 +129,15 @@ async def test_headline_stays_short() -> None:
     text = describe_outcome(build_plan(SimCluster(), ETCD), "failed", "reason " * 100, found)
     assert "6 incidents (1 outage, 1 pause, 1 reboot, 3 others)" in text
     assert len(text.split()) < 50
+
+
+@virtual
+async def test_timeline_draws_only_unplanned_etcd_outages_in_red() -> None:
+    def bar_class(shown: Report) -> str:
+        (css,) = re.findall(r'<rect class="(\w+)"[^>]*><title>etcd-3 down', html.svg(shown))
+        return css
+
+    status = ev.MemberStatus(at=0, host="etcd-3", member_id="c", version="", leader_id="a", term=2)
+    unplanned = report(status, returning=2)
+    assert bar_class(unplanned) == "bad"
+    assert bar_class(replace(unplanned, incidents=())) == "slow"
