@@ -78,7 +78,7 @@ async def test_completed_run_reports_its_failed_attempt_and_rollback_in_every_fo
     assert report.redundancy
     assert report.redundancy.seconds < 600, "the member was healthy again after the rollback"
     text = markdown.render(report)
-    assert re.findall(r"(?m)^## (.*)", text)[0] == "Incidents"
+    assert re.findall(r"(?m)^## (.*)", text)[:2] == ["Indicators", "Incidents"]
     assert f"| {step} | done after 1 failed attempt |" in text
     for rendered in (text, markup.unescape(html.render(report)), document(report, "json")):
         assert "etcd 3.6.14 on etcd-2 did not become healthy" in rendered

@@ -13,7 +13,6 @@ from pawl.cli.prompt import confirm, is_interactive
 from pawl.cli.screen import RunScreen
 from pawl.core.decision.approvals import consequence
 from pawl.core.engine.concurrent import with_background_task
-from pawl.core.model.actions import PointOfNoReturn
 from pawl.core.model.events import AnyEvent, RunEnded, StepStarted, Waiting
 from pawl.core.model.plan import Plan, Step
 from pawl.output import terminal
@@ -61,7 +60,7 @@ class PromptingScreen(RunScreen):
 
     async def _prompt(self, step: Step, run: str) -> None:
         """Approve the step if the operator confirms it, and otherwise pause the run."""
-        kind = step.action.label if isinstance(step.action, PointOfNoReturn) else "Approval"
+        kind = step.approval_label or "Approval"
         with self.suspended():
             console = terminal.console(stderr=True)
             console.print(f"\n{kind}: {step.approval}", style="bold yellow")

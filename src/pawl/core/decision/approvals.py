@@ -53,7 +53,7 @@ def step_blocker(plan: Plan, step: Step, view: RunState) -> str | None:
 
 def approval_request(plan: Plan, step: Step) -> str:
     """Return a message with a step's approval, its consequence and the command that grants it."""
-    subject = step.action.label if isinstance(step.action, PointOfNoReturn) else step.id
+    subject = step.approval_label or step.id
     return (
         f"{subject} needs the approval {step.approval}. {consequence(step)} To approve it: "
         f"pawl approve {plan.digest[:12]} {step.approval}"

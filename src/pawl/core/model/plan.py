@@ -107,6 +107,11 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
         return isinstance(self.action, PointOfNoReturn)
 
     @property
+    def approval_label(self) -> str:
+        """Return "Finalization" or "Point of no return" for such a step, or an empty string."""
+        return self.action.label if isinstance(self.action, PointOfNoReturn) else ""
+
+    @property
     def title(self) -> str:
         """Return the step's name in progress output. Unlike the ID, it is not unique."""
         change = "rollback" if self.id.startswith("rollback/") else "upgrade"
