@@ -86,7 +86,11 @@ def sandbox(tmp_path: Path) -> Path:
 
 def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Path) -> None:
     output = demo(tmp_path, "upgrade")
-    for text in ("SIMULATED", "Points of no return", "The upgrade completed without incidents"):
+    for text in (
+        "SIMULATED",
+        "Finalization (control-plane-finalize)",
+        "The upgrade completed without incidents",
+    ):
         assert text in output
     plan, _, run = output.partition("> Preflight")
     assert plan.count("PAWL-") == 1
@@ -217,6 +221,10 @@ def test_upgrade_changes_nothing_if_the_plan_is_not_confirmed(sandbox: Path) -> 
     assert "nothing to run" in pawl(sandbox, "run", code=4)
 
 
+def test_check_versions_reads_the_cluster_in_the_current_directory(sandbox: Path) -> None:
+    assert f"Kubernetes {OLD} on" in pawl(sandbox, "check", "versions", "--at", "2027-01-01")
+
+
 def test_upgrade_prompts_at_the_start_and_at_the_point_of_no_return(sandbox: Path) -> None:
     code, output = upgrade_on_a_terminal(sandbox, "y", "yes")
     assert (code, "without incidents" in output) == (0, True)
@@ -239,7 +247,7 @@ def test_ctrl_c_at_the_point_of_no_return_stops_the_run_without_approving(sandbo
     assert (code, "continue with: pawl run" in output) == (130, True)
     assert "needs the approval" in pawl(sandbox, "run", "--no-wait", code=1)
     code, output = upgrade_on_a_terminal(sandbox, "y", argv=("run",))
-    assert (code, "Point of no return" in output) == (0, True)
+    assert (code, "Finalization: control-plane-finalize" in output) == (0, True)
 
 
 def test_maintenance_prompts_for_each_selected_node_even_after_a_pause(sandbox: Path) -> None:

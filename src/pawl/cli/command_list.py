@@ -20,7 +20,7 @@ COMMANDS: tuple[tuple[str, str, str, str], ...] = (
         "Plan, confirm and run node maintenance.",
     ),
     ("Step by step", "plan", "commands.plan:plan", "Create a plan with its risks and rollbacks."),
-    ("Step by step", "approve", "commands.run:approve", "Approve a plan or a point of no return."),
+    ("Step by step", "approve", "commands.run:approve", "Approve a plan or its finalization."),
     ("Step by step", "run", "commands.run:run", "Run an approved plan, or continue a stopped run."),
     (
         "Step by step",
@@ -56,10 +56,7 @@ SUBCOMMANDS = {
         "rehearse": "commands.rehearse:rehearse",
         "waive": "commands.waive:waive",
     },
-    "verify": {
-        "probe": "commands.probe:app",
-        "watch-upgrade": "commands.watch_upgrade:watch_upgrade",
-    },
+    "verify": {"probe": "commands.probe:app"},
     "config": {"completion": "commands.completion:completion"},
 }
 """The import paths of the subcommands that are loaded on demand, by parent command and name."""

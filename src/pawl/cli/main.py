@@ -39,6 +39,14 @@ RECURSION_LIMIT = 11_000
 (`maxNestingDepth` in Go's encoding/json), so with the default limit of 1,000, any tenant's object
 could crash a command."""
 
+_INTENDED_COMMANDS = {
+    "version": "--version",
+    "help": "--help",
+    "resume": "run",
+    "runs list": "runs",
+}
+"""Commands that other tools have, with pawl's equivalent."""
+
 _VERBOSE = re.compile("-v+")
 _UNINDENTED_LINE = re.compile(r"\n(?! )")
 """Matches unindented continuation lines in an error. They are indented before printing, so that
@@ -99,10 +107,9 @@ def _as_ctrl_c(*_: object) -> None:
 def split_verbosity(args: list[str]) -> tuple[list[str], int]:
     """Return the arguments without `-v`, `-vv` and `--verbose`, and the verbosity they select.
 
-    Arguments that are passed to another program are left unchanged.
+    Arguments after `--` are left unchanged.
     """
-    boundaries = ("--",) if "--" in args else ("watch-upgrade",)
-    end = next((i for i, word in enumerate(args) if word in boundaries), len(args))
+    end = args.index("--") if "--" in args else len(args)
     counts = [1 if w == "--verbose" else len(w) - 1 if _VERBOSE.fullmatch(w) else 0 for w in args]
     remaining = [word for i, word in enumerate(args) if i >= end or not counts[i]]
     return remaining, sum(counts[:end])
@@ -198,7 +205,10 @@ def _usage_error(error: CycloptsError) -> str:
     """Format a command-line parsing error, with a pointer to the command's help."""
     command = " ".join(("pawl", *(error.command_chain or ())))
     message = str(error).strip()
-    if message.startswith("Unused Tokens"):
+    typed = " ".join((*(error.command_chain or ()), *(error.unused_tokens or ())[:1]))
+    if typed in _INTENDED_COMMANDS:
+        message = f"Unknown command `{typed}`. Did you mean `pawl {_INTENDED_COMMANDS[typed]}`?"
+    elif message.startswith("Unused Tokens"):
         extra = " ".join(error.unused_tokens or ())
         message = f"`{command}` got the unexpected argument `{extra}`; is an option name missing?"
     elif message.startswith("Unknown command") and not error.command_chain:

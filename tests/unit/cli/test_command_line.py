@@ -58,6 +58,9 @@ def test_dash_is_standard_input_and_output(tmp_path: Path) -> None:
         (["plan", "1.37"], "`pawl plan` got the unexpected argument `1.37`"),
         (["plan", "--too", "1.37"], "`pawl plan --help` lists the options"),
         (["artifact", "prune", "--max-gb", "-1"], "-1 is not a valid size"),
+        (["version"], "Did you mean `pawl --version`?"),
+        (["resume"], "Did you mean `pawl run`?"),
+        (["runs", "list"], "Did you mean `pawl runs`?"),
         (["abort"], "Did you mean `pawl runs abort`?"),
         (["verify", "probe", "start", "--max-hours", "0"], "0 is not greater than 0"),
         (["check", "workloads", "--to", "1.x"], "1.x is neither a release"),
@@ -66,9 +69,6 @@ def test_dash_is_standard_input_and_output(tmp_path: Path) -> None:
         (["verify", "--windows", "0", "--minutes", "-3"], "--minutes -3: must be greater than 0"),
         (["check", "scan", "--to", "1.37", "--audit-days", "nan"], "--audit-days nan"),
         (["check", "inventory", "--audit-days", "nan"], "--audit-days nan"),
-        (["verify", "watch-upgrade", "--after", "5"], "pass the command to run after `--`"),
-        (["verify", "watch-upgrade", "--", "kubeadmm", "--yes", "-c", "x"],
-         "'kubeadmm' was not found"),
     ],
 )  # fmt: skip
 def test_usage_error_exits_4(

@@ -25,17 +25,19 @@ _TEMPLATES = Path(__file__).parent / "templates"
 _RESULT_CLASSES = {True: "good", False: "bad", None: "open"}
 
 
-def render(report: Report) -> str:
-    """Return the report as an HTML document."""
-    checks, redundancy = report.metric_checks, report.redundancy
+def render(report: Report, stylesheet: str = "") -> str:
+    """Return the report as an HTML document. `stylesheet` is a URL that replaces the inline styles,
+    which the web UI's content security policy forbids."""
+    checks = report.metric_checks
     return render_template(
         _TEMPLATES / "report.html",
         title=f"{report.cluster}: {report.goal}",
+        stylesheet=stylesheet,
         byline=_byline(report),
         verdict=report.verdict.summary,
         verdict_class=_RESULT_CLASSES[report.verdict.ok],
         applications=application_table(report.applications, report.start),
-        redundancy=redundancy.sentence() if redundancy else None,
+        redundancy=report.redundancy.sentence(),
         incidents=[
             (incident_heading(incident, report.start), incident.detail.splitlines())
             for incident in report.incidents
@@ -64,8 +66,6 @@ def svg(report: Report) -> str:
 
 def _byline(report: Report) -> str:
     """Return the line below the title: the run, its plan, its operator and its duration."""
-    if not report.plan:
-        return f"Run {report.run} · {report.operator} · {format_run_time(report)}"
     return (
         f"Run {report.run} · plan {report.plan[:12]} · {report.operator} · "
         f"{format_run_time(report)} · "
