@@ -119,7 +119,7 @@ class RunbookCluster(ApplicationCluster):
         for reference, binary in software.binaries.items():
             self.publish_image(reference, {f"/bin/{binary.name}": binary}, WORKERS)
         self.apply(software.crds())
-        self.kubectl("wait", "crd", "--all", "--for=condition=Established")
+        eventually("the CRDs are established", self._are_crds_established)
         self.kubectl("cordon", "worker-2")
         self.kubectl("-npawl-lab", "delete", "pod", "redis-0")
         self.apply([*software.objects(), *self._web_ui_service()])
@@ -133,6 +133,13 @@ class RunbookCluster(ApplicationCluster):
             lambda: len(redis.read_connections(self.address, REDIS_PORT)) >= 2 * CLIENTS,
         )
         self.kubectl("uncordon", "worker-2")
+
+    def _are_crds_established(self) -> bool:
+        # `kubectl wait` fails if the conditions of a new CRD are still null.
+        return all(
+            any((c["type"], c["status"]) == ("Established", "True") for c in conditions or ())
+            for conditions in (crd["status"].get("conditions") for crd in self.get("crds"))
+        )
 
     def _web_ui_service(self) -> list[Object]:
         service = next(yaml.safe_load_all((ROOT / "deploy/web-ui/web-ui.yaml").read_text()))

@@ -67,7 +67,7 @@ def observe(address: str, port: int) -> Iterator[dict[int, list[Connection]]]:
 
 
 def summarize(connections: list[Connection], strategy: str) -> dict[str, float]:
-    """Return the figures of the benchmarks page for one move of Redis and one strategy."""
+    """Return the reconnection statistics for one move of Redis and one strategy."""
     own = [c for c in connections if c.sessions and c.strategy == strategy]
     return {
         "reconnections": len(own),
