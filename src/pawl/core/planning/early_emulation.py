@@ -22,7 +22,7 @@ from pawl.core.planning.draft import Draft
 from pawl.core.preflight import rollback_limits, skew
 from pawl.core.preflight.versions import version_of
 
-TESTED = "1.34 emulating 1.33"
+TESTED = "1.34 emulating 1.33, and 1.33 emulating 1.32"
 """The versions with which this state was tested on a real cluster (tests/lab/test_rescue.py)."""
 SOAK_SECONDS = 60.0
 """Longer than the 50 s after which a silent kubelet is NotReady (--node-monitor-grace-period)."""
