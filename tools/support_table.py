@@ -31,8 +31,8 @@ GAPS = {
     "etcd": "The downgrade to 3.4 is only simulated in machine groups. The link check has run with "
     "three members of 3.4 to 3.6.",
     "Rollbacks": "Kubespray and systemd units after finalization, and the manual restore without "
-    "SSH, are untested. The repair of etcd, systemd units and machine groups, and a rollback that "
-    "skips a dead worker, are only simulated.",
+    "SSH, are untested. The repair of etcd, systemd units and machine groups is only simulated. "
+    "The tests of the `rescue` shard have passed only in separate runs.",
     "Installers": "The Kubespray test (2.31) omits Calico, IPVS, NodeLocal DNSCache, dedicated "
     "etcd hosts, a later `upgrade-cluster.yml` and `etcd_binary_checksum`. Systemd units with etcd "
     "on plain HTTP are untested.",
@@ -42,7 +42,8 @@ GAPS = {
     "20.10 ran on one node, with cri-dockerd 0.3.20.",
     "Network plugins": "Cilium was upgraded from 1.18 to 1.19, without Envoy or Hubble. Its agents "
     "are Ready before they have loaded their BPF programs, so existing pods can recover after a "
-    "rollback has ended. Calico and flannel have not been upgraded through `add_ons`.",
+    "rollback has ended. flannel has not been upgraded through `add_ons`, and the `calico` shard "
+    "has never run.",
     "Load balancers": "keepalived failed over between two machines, but not in a complete upgrade. "
     "kube-vip has only an [unrecorded test](../project/benchmarks.md#other-observations) as a "
     "static pod in ARP mode.",

@@ -50,7 +50,7 @@ def _downgrade_warnings(release: Version, state: ClusterState, origin: Origin) -
             "control plane",
             f"returns to {minor} with its current data. Kubernetes does not support "
             "downgrades in general, and version emulation is an alpha feature. On real clusters, "
-            "pawl has been tested only from 1.34 to 1.33 and from 1.31 to 1.30.",
+            "pawl has rolled back only 1.31, 1.33 and 1.34.",
             "If the old version fails, upgrade again.",
             warn=True,
         )
