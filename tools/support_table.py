@@ -43,7 +43,7 @@ GAPS = {
     "Network plugins": "Cilium was upgraded from 1.18 to 1.19, without Envoy or Hubble. Its agents "
     "are Ready before they have loaded their BPF programs, so existing pods can recover after a "
     "rollback has ended. flannel has not been upgraded through `add_ons`, and the `calico` shard "
-    "has never run.",
+    "has not passed yet.",
     "Load balancers": "keepalived failed over between two machines, but not in a complete upgrade. "
     "kube-vip has only an [unrecorded test](../project/benchmarks.md#other-observations) as a "
     "static pod in ARP mode.",
