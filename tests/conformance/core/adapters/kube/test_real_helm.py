@@ -205,8 +205,8 @@ async def test_remedy_ends_a_pending_upgrade_and_keeps_its_data(
     claims = f"/api/v1/namespaces/{release.namespace}/persistentvolumeclaims"
     revision = (await release.read()).revision
     remedy = unfinished_remedy(release.config.release, revision, is_pending=True)
-    program, *words = shlex.split(remedy.split("`")[1])
-    if program == "helm":
+    binary, *words = shlex.split(remedy.split("`")[1])
+    if binary == "helm":
         release.helm(*words)
     else:
         path, query = (

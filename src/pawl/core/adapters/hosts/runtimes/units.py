@@ -212,7 +212,7 @@ class Units:
         """Return the checksums of a version's files under `layout.root` on a host."""
         argv = ["/bin/sh", "-c", hashing.LISTING, "sh", self._directory(component, version)]
         # All hosts do this at once, for files that left the page cache long ago. Virtual machines
-        # that share their storage can need minutes.
+        # that share their storage can be slow.
         return hashing.parse_checksums(
             await self._hosts.query(host, argv, seconds=self._timeouts.stage)
         )
