@@ -20,7 +20,7 @@ from typing import TypeVar
 import msgspec
 
 from lab import archive, config, logs, monitoring, roles, workloads
-from lab.immutable import account
+from lab.immutable import account, cloud_controller
 from lab.kubeadm import image as node_image
 from lab.kubeadm import kubespray, mirror, node
 from lab.kubeadm.releases import plan_options
@@ -146,6 +146,8 @@ class Lab:
         """Build the machine images of a lab in advance, without creating the lab."""
         for m in requested.initial_machines():
             self._layer(requested, m)
+        if requested.cloud_controller:
+            cloud_controller.ensure()
 
     def _up(self, requested: LabSpec | None) -> LabSpec:
         known = self.dir.read() if self.dir.exists() else requested
@@ -335,6 +337,8 @@ class Lab:
             self._apply(prober, balancer, workloads.access())
             if lab.scrape:
                 self._apply(prober, balancer, monitoring.access())
+            if lab.cloud_controller and not (self.dir.path / "raised").exists():
+                self._install_cloud_controller(prober, balancer)
             nodes = [m for m in machines if m.has_kubelet]
             progress.enter("nodes", counted(len(nodes), "node"))
             if any(m.role == "worker" for m in nodes):
@@ -350,6 +354,12 @@ class Lab:
                 self._await_scrapes(prober)
         finally:
             prober.close()
+
+    def _install_cloud_controller(self, prober: Prober, balancer: str) -> None:
+        cloud_controller.publish_images(Path(f"/proc/{self.machine('mirror').leader()}/root"))
+        minor = prober.lab.versions["kubernetes"].rpartition(".")[0]
+        items = cloud_controller.objects(prober.lab, account.Account(self.dir), minor)
+        self._apply(prober, balancer, items)
 
     def _await_nodes(self, prober: Prober, nodes: list[MachineSpec], progress: Progress) -> None:
         balancer = str(prober.lab.network.load_balancer)

@@ -124,6 +124,8 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
     """Prometheus scrape interval in seconds, or 0 for a lab without monitoring."""
     real_provider: bool = False
     """Whether an immutable lab uses terraform-provider-aws instead of the faster substitute."""
+    cloud_controller: bool = False
+    """Whether the nodes of an immutable lab use the AWS cloud controller manager."""
     root_module: str = ""
     """A Terraform directory that an immutable lab applies instead of its own module, by running the
     script `create` in it. Its machines get their role from the tag `Role`, and run `versions`."""

@@ -1,6 +1,7 @@
 """The background process that emulates AWS for one lab: `python -m lab.immutable.cloud LAB`.
 
-It listens only on loopback and keeps its state in memory. `tools/lab down` stops it.
+It listens on loopback, and for a cloud controller manager also on the lab's bridge. It keeps its
+state in memory. `tools/lab down` stops it.
 """
 
 from __future__ import annotations
@@ -43,10 +44,13 @@ IMAGES = {
 """The owner and name of each machine image."""
 
 
-def serve_api(after_request: Callable[[], None], lock: threading.Lock, log: Path) -> dict[str, str]:
+def serve_api(
+    after_request: Callable[[], None], lock: threading.Lock, log: Path, other_address: str = ""
+) -> dict[str, str]:
     """Start moto in a thread, and return the environment variables for its clients.
 
-    pawl's requests are appended to `log`. The lab itself uses another access key.
+    pawl's requests are appended to `log`. The lab itself uses another access key. moto listens on
+    loopback, and on the same port of `other_address` if that is set.
     """
     moto_patches.apply()
     lifecycle_hooks.apply()
@@ -80,6 +84,9 @@ def serve_api(after_request: Callable[[], None], lock: threading.Lock, log: Path
     }
     os.environ.update(environment, AWS_ACCESS_KEY_ID="lab")
     threading.Thread(target=server.serve_forever, daemon=True).start()
+    if other_address:
+        other = make_server(other_address, server.server_port, handle, threaded=True)
+        threading.Thread(target=other.serve_forever, daemon=True).start()
     return environment
 
 
@@ -97,7 +104,8 @@ def serve(lab: Lab) -> None:
         for balancer in balancers.load_balancers.values():
             elb.update({i: ec2.get_instance(i).private_ip for i in balancer.instance_ids})
 
-    environment = serve_api(update, lock, account.call_log)
+    bridge = str(spec.network.gateway) if spec.cloud_controller else ""
+    environment = serve_api(update, lock, account.call_log, bridge)
     elb = Elb(lab.machine("lb"))
     instances = Instances(lab, elb)
     balancers.describe_instance_health = lambda *_: elb.instance_states()

@@ -95,6 +95,8 @@ class Instances:
             return
         name = instance.private_dns_name.partition(".")[0]
         flags = [f"--provider-id=aws:///{instance.placement.zone}/{instance.id}"]
+        if self._spec.cloud_controller:
+            flags.append("--cloud-provider=external")
         if role == "worker":
             flags.append("--node-labels=node.kubernetes.io/role=worker")
         else:

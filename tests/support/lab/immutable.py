@@ -69,12 +69,15 @@ class ImmutableCluster:
         groups = self.scaling.describe_auto_scaling_groups()["AutoScalingGroups"]
         return {g["AutoScalingGroupName"]: {k: g.get(k) for k in _GROUP_SETTINGS} for g in groups}
 
-    def nodes(self) -> dict[str, Any]:
-        """Return the Node objects by instance ID."""
+    def list_objects(self, path: str) -> list[Any]:
         spec = self.lab.spec
         with closing(Prober(spec, self.lab.pki)) as client:
-            nodes = client.request(str(spec.network.load_balancer), "GET", "/api/v1/nodes")
-        return {node["spec"]["providerID"].rpartition("/")[2]: node for node in nodes["items"]}
+            return list(client.request(str(spec.network.load_balancer), "GET", path)["items"])
+
+    def nodes(self) -> dict[str, Any]:
+        """Return the Node objects by instance ID."""
+        nodes = self.list_objects("/api/v1/nodes")
+        return {node["spec"]["providerID"].rpartition("/")[2]: node for node in nodes}
 
     def assert_settled(self, kubernetes: str) -> None:
         """Assert that the cluster is healthy, with no extra machine, Node, cordon or taint."""
