@@ -24,6 +24,7 @@ from pawl.core.report import markdown, report
 from pawl.core.report.runbook import render_runbook
 from pawl.simulator import dry_run
 from pawl.simulator.cluster import SimCluster
+from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.virtual import run_virtual
 from support.sim.add_ons import (
     ADD_ONS_ONLY,
@@ -164,6 +165,25 @@ async def test_gitops_release_pauses_until_its_chart_is_committed() -> None:
     cilium.images = at_release(cilium.images, "1.17.9")
     resume(cluster)
     assert ((await run_plan(cluster, upgrade)).outcome, installed(cluster)) == ("done", [])
+
+
+@virtual
+async def test_upgrade_and_rollback_announce_the_outage_of_a_workload_that_is_recreated() -> None:
+    cluster, controller = new_cluster(), "system/Deployment/controller"
+    for name in ("controller", "unchanged"):
+        cluster.world.pods.deployments.append(Deployment("system", name, 1, surges=False))
+    cluster.world.pods.settle()
+    add_release(cluster, "cilium", "1.17.9", workloads=(controller,))
+    add_release(cluster, "cert-manager", "1.14.7", workloads=("system/Deployment/unchanged",))
+    upgrade = await plan(cluster.session(), ADD_ONS_ONLY)
+    assert (await run_plan(cluster, upgrade)).outcome == "done"
+    for each in (upgrade, await planned_rollback(cluster.session("back"))):
+        assert [(d.workload, d.add_on) for d in each.downtime] == [
+            (controller, "system/Release/cilium")
+        ]
+        line = dict(overview.key_facts(each))["App downtime"]
+        assert line.startswith(controller)
+        assert line.endswith("per version change")
 
 
 @virtual

@@ -81,7 +81,7 @@ async def plan_for_target(
     elif restored is not None or (plan := repair()) is None:
         _require_readable(state, target)
         plan = make()
-        if plan and any(step.action.node for step in plan.steps):
+        if plan and any(step.action.node or step.action.changed_add_ons for step in plan.steps):
             plan = make(moves=await _forecast_drains(cluster, plan, state))
     if plan is None:
         return None

@@ -6,13 +6,15 @@ from typing import Literal
 
 import msgspec
 
-DowntimeCause = Literal["eviction", "node-bound", "switchover", "leader-election", "kubelet"]
+DowntimeCause = Literal[
+    "eviction", "node-bound", "switchover", "leader-election", "kubelet", "add-on"
+]
 
 
 class AnnouncedDowntime(msgspec.Struct, frozen=True, kw_only=True, order=True):
-    """A workload that is expected to be unavailable while one of its nodes is drained.
+    """A workload that is expected to be unavailable during a drain or an add-on's upgrade.
 
-    The announcement applies to the drain of any node that runs the workload at the time, because
+    A drain's announcement applies to any node that runs the workload at the time, because
     pods move between planning and running, and a run can move a pod more than once.
 
     Attributes:
@@ -23,10 +25,12 @@ class AnnouncedDowntime(msgspec.Struct, frozen=True, kw_only=True, order=True):
             primary, which interrupts writes although other pods stay Ready. "leader-election"
             permits the eviction of a leader whose rolling restart stalls. "kubelet" if its node is
             upgraded without a drain, because a new kubelet can restart pods or mark them unready.
+            "add-on" if a new version of its add-on stops all its pods before it starts one.
         seconds: The predicted duration of one outage.
         nodes: The drained nodes that ran the affected pods when the plan was made.
         services: The Services that select the workload, as "namespace/Service/name".
         dependents: The workloads that are known to depend on it, directly or indirectly.
+        add_on: The add-on that it belongs to, if that is the cause.
     """
 
     workload: str
@@ -35,6 +39,12 @@ class AnnouncedDowntime(msgspec.Struct, frozen=True, kw_only=True, order=True):
     nodes: tuple[str, ...] = ()
     services: tuple[str, ...] = ()
     dependents: tuple[str, ...] = ()
+    add_on: str | msgspec.UnsetType = msgspec.UNSET
+
+    @property
+    def occasion(self) -> str:
+        """When the outage occurs, as the end of a sentence."""
+        return "per version change" if self.add_on else "per drain"
 
     @property
     def is_predicted(self) -> bool:

@@ -282,7 +282,7 @@ def _apply_crds(draft: Draft, install: InstallAddOn) -> None:
     )
     why = (
         f"Applies the new and changed CRDs of {install.describe_chart()}, which Helm does not "
-        f"upgrade and a rollback keeps: {', '.join(preview.crds)}."
+        f"upgrade and a rollback keeps: {abbreviate(preview.crds, 5)}."
     )
     draft.add(f"{_step_id_prefix(install)}/crds", action, why=why)
 

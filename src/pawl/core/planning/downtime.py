@@ -41,7 +41,9 @@ def announce_downtime(
     upgraded = {s.action.node for s in steps if not isinstance(s.action, MaintainNode)}
     possible = (replace(d, cause="kubelet") for d in moves.undrained if upgraded & set(d.nodes))
     worst = {d.workload: d for d in (*possible, *moves.downtime, *stopped)}
-    return tuple(map(complete, worst.values()))
+    changed = {add_on for s in steps for add_on in s.action.changed_add_ons}
+    updated = (d for d in moves.add_on_downtime if d.add_on in changed)
+    return tuple(map(complete, (*updated, *worst.values())))
 
 
 def with_downtime(

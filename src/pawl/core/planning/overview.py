@@ -51,8 +51,9 @@ def key_facts(plan: Plan, *, details: bool = False) -> list[tuple[str, str]]:
     facts = [("Duration", render.duration(plan))]
     facts += (("" if i else "API downtime", line) for i, line in enumerate(outages))
     predicted = (d for d in plan.downtime if d.is_predicted)
-    if down := [f"{d.workload} (about {format_duration(d.seconds)})" for d in predicted]:
-        facts.append(("App downtime", f"{abbreviate(down)}, per drain"))
+    for i, (occasion, announced) in enumerate(groupby(predicted, lambda d: d.occasion)):
+        down = [f"{d.workload} (about {format_duration(d.seconds)})" for d in announced]
+        facts.append(("" if i else "App downtime", f"{abbreviate(down)}, {occasion}"))
     installs = [s.action for s in plan.steps if isinstance(s.action, InstallAddOn) and s.action.hop]
     for i, (due, group) in enumerate(groupby(installs, lambda a: f"{a.when} Kubernetes {a.hop}")):
         versions = ", ".join(f"{name_of(a.workload)} {a.new}" for a in group)

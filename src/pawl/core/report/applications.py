@@ -156,8 +156,14 @@ class RunOutages:
         return Interval(outage.started, max(outage.started, outage.ended or self._end))
 
     def _windows_of(self, announced: AnnouncedDowntime) -> list[Interval]:
-        """Return the periods in which an announced outage took place. It must start in a drain."""
+        """Return the periods in which an announced outage took place. It must start in a drain, or
+        in a step that changes its add-on."""
         names = (announced.workload, *announced.services)
+        if announced.add_on:
+            steps = {s.id for s in self._plan.steps if announced.add_on in s.action.changed_add_ons}
+            updates = [_widened(span) for step, span in self._attempts if step in steps]
+            own = (o for o in self._outages if o.subject in names)
+            return [_widened(self._span(o)) for o in own for u in updates if u.contains(o.started)]
         namespace, _, name = announced.workload.split("/")
         # A quick restart can fall between two polls. Controllers name pods after themselves.
         prefix = f"{namespace}/{name}-"

@@ -113,7 +113,7 @@ def _notices(plan: Plan, find_owner: OwnerLookup) -> Iterator[tuple[str, str]]:
     effects = [(name, "moves with a rolling restart") for name in plan.rolling_restarts]
     effects += [(c.workload, "is changed temporarily for a drain") for c in plan.temporary_changes]
     for outage in (d for d in plan.downtime if d.is_predicted):
-        down = f"is down for about {format_duration(outage.seconds)} per drain"
+        down = f"is down for about {format_duration(outage.seconds)} {outage.occasion}"
         effects += [(outage.workload, down)]
         effects += [(d, f"depends on {outage.workload}, which {down}") for d in outage.dependents]
     for workload, effect in effects:

@@ -19,7 +19,7 @@ from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
-from pawl.core.model.facts.workloads import Workload
+from pawl.core.model.facts.workloads import AddOn, Workload
 from pawl.core.model.findings import Severity
 from pawl.core.model.kube.facts import (
     HOSTNAME,
@@ -410,3 +410,29 @@ def test_webhooks_with_the_same_single_backend_share_one_warning() -> None:
     )
     moves = forecast_drains(workloads, state(), IN_PLACE, eviction_timeout=900)
     assert [o.severity for o in moves.obstacles if o.code == "PAWL-W109"] == [Severity.WARNING]
+
+
+@pytest.mark.parametrize(
+    ("spec", "is_down"),
+    [
+        ({"replicas": 1}, False),
+        ({"replicas": 3, "strategy": "Recreate"}, True),
+        ({"replicas": 0, "strategy": "Recreate"}, False),
+        ({"replicas": 1, "max_unavailable": "1"}, True),
+        ({"replicas": 1, "max_surge": "0"}, True),
+        ({"replicas": 2, "max_unavailable": "1"}, False),
+        ({"replicas": 2, "max_unavailable": "100%"}, True),
+        ({"replicas": 1, "kind": "StatefulSet"}, True),
+        ({"replicas": 2, "kind": "StatefulSet"}, False),
+        ({"replicas": 1, "kind": "StatefulSet", "strategy": "OnDelete"}, False),
+        ({"replicas": 1, "kind": "DaemonSet", "max_unavailable": "1"}, False),
+    ],
+)
+def test_add_on_is_down_if_its_update_stops_all_pods(spec: dict[str, Any], is_down: bool) -> None:
+    given = facts(nodes=())
+    controller = replace(given.controllers[0], **spec)
+    given = replace(given, controllers=(controller,))
+    with_add_on = replace(state(), add_ons=(AddOn(workload=controller.key),))
+    moves = forecast_drains(given, with_add_on, IN_PLACE, eviction_timeout=900.0)
+    assert [d.workload for d in moves.add_on_downtime] == [controller.key] * is_down
+    assert not forecast_drains(given, state(), IN_PLACE, eviction_timeout=900.0).add_on_downtime

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from pawl.core.model import events as e
 from pawl.core.model import probe_records as ev
-from pawl.core.model.actions import MaintainNode, Preflight
+from pawl.core.model.actions import InstallAddOn, MaintainNode, Preflight
 from pawl.core.model.actions.maintenance import Maintenance
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.outages import API, Coverage, Outage, Recovery
@@ -232,3 +232,24 @@ def test_unreadable_applications_matter_for_the_exit_code_only_at_the_end() -> N
     unreadable = Coverage(since=250.0, error="forbidden")
     assert report(unreadable).verdict.result == "incomplete"
     assert report(unreadable, Coverage(since=350.0)).verdict.result == "done"
+
+
+@pytest.mark.parametrize(
+    ("started", "result"), [(150.0, "unannounced"), (250.0, "unannounced"), (350.0, "announced")]
+)
+def test_outage_of_an_add_on_is_announced_only_for_its_own_upgrade(
+    started: float, result: str
+) -> None:
+    def install(name: str) -> Step:
+        action = InstallAddOn(workload=name, old="1.0.0", new="2.0.0", install=(), when="after")
+        return Step(id=name, phase="add-ons", action=action)
+
+    release = "a/Release/store"
+    plan = replace(
+        PLAN,
+        steps=(install("a/Release/other"), PLAN.steps[1], install(release)),
+        api_downtime={},
+        downtime=(AnnouncedDowntime(workload=STORE, cause="add-on", seconds=8.0, add_on=release),),
+    )
+    outage = Outage(subject=STORE, started=started, ended=started + 7)
+    assert [row.result for row in report(outage, plan=plan).applications] == [result]

@@ -11,7 +11,7 @@ afterward, so pods that fit nowhere else wait for it.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -22,7 +22,12 @@ from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.node_groups import NodeGroup, node_groups
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.drain.planning.planner import plan_pod_moves
-from pawl.core.drain.planning.predicted_times import ELECTION_SECONDS, SWITCHOVER_SECONDS
+from pawl.core.drain.planning.predicted_times import (
+    ELECTION_SECONDS,
+    SWITCHOVER_SECONDS,
+    predict_move_times,
+)
+from pawl.core.drain.planning.restart_rules import update_stops_all_pods
 from pawl.core.drain.planning.scenario import (
     Scenario,
     is_only_node,
@@ -65,6 +70,7 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
         downtime: The expected outages, without the time for which a pod waits for its node.
         undrained: The outages if a node that is not drained reboots, restarts containerd or gets a
             new kubelet.
+        add_on_downtime: The outages if an add-on gets another version.
         node_groups: The groups of nodes that must not all be drained at once.
         obstacles: The obstacles that become findings of the plan.
         unread: The resource lists that could not be read. If there are any, all other fields are
@@ -78,6 +84,7 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
     unhealthy: dict[str, tuple[str, ...]] = {}
     downtime: tuple[AnnouncedDowntime, ...] = ()
     undrained: tuple[AnnouncedDowntime, ...] = ()
+    add_on_downtime: tuple[AnnouncedDowntime, ...] = ()
     has_load_balancers: bool = False
     rolling_restarts: tuple[str, ...] = ()
     node_groups: tuple[NodeGroup, ...] = ()
@@ -235,6 +242,7 @@ def _forecast(
         has_load_balancers=has_load_balancers(facts),
         downtime=_downtime(move_plan, (*move_plan.obstacles, *services)),
         undrained=_downtime(move_plan, _undrained_workloads(facts, state)),
+        add_on_downtime=_with_clients(move_plan, _add_on_downtime(facts, state)),
         rolling_restarts=tuple(sorted(w.key for w in moving if w.method == "restart")),
         node_groups=() if replaced else node_groups(facts, moving, bound),
         obstacles=(*others, *services, *_returning_pods(facts, nodes, moving)),
@@ -254,11 +262,20 @@ def _undrained_workloads(facts: Workloads, state: ClusterState) -> list[Obstacle
     ]
 
 
+def _add_on_downtime(facts: Workloads, state: ClusterState) -> Iterator[AnnouncedDowntime]:
+    """Yield an announcement for each workload of an add-on that an update takes down."""
+    add_ons = {key: add_on.workload for add_on in state.add_ons for key in add_on.workloads}
+    for c in facts.controllers:
+        if c.key in add_ons and update_stops_all_pods(c):
+            pods = [p for p in facts.pods if p.owner == c.key]
+            times = predict_move_times(c, "evict", pods, len(pods[0].claims) if pods else 0)
+            yield AnnouncedDowntime(
+                workload=c.key, cause="add-on", seconds=times.seconds, add_on=add_ons[c.key]
+            )
+
+
 def _downtime(move_plan: MovePlan, obstacles: Sequence[Obstacle]) -> tuple[AnnouncedDowntime, ...]:
     """Return one announcement for each workload or Service that the drains take down."""
-    clients: dict[str, set[str]] = defaultdict(set)
-    for edge in (e for e in move_plan.graph.edges if e.requires_health):
-        clients[edge.dependency].add(edge.client)
     seconds = {w.key: w.seconds for w in move_plan.workloads}
     found = {}
     handovers = {"switchover": SWITCHOVER_SECONDS, "leader-election": ELECTION_SECONDS}
@@ -266,20 +283,33 @@ def _downtime(move_plan: MovePlan, obstacles: Sequence[Obstacle]) -> tuple[Annou
     for o in sorted(obstacles, key=lambda o: o.downtime == "node-bound"):
         if not o.downtime or not o.nodes:
             continue
-        affected, queue = {o.subject}, [o.subject]
-        while queue:
-            queue += (new := clients[queue.pop()] - affected)
-            affected |= new
-        services = (s for s, keys in move_plan.graph.backends.items() if o.subject in keys)
         found[o.subject] = AnnouncedDowntime(
             workload=o.subject,
             cause=o.downtime,
             seconds=handovers.get(o.downtime, seconds[o.workload]),
             nodes=o.nodes,
-            services=tuple(sorted(s.replace("/", "/Service/") for s in services)),
-            dependents=tuple(sorted(affected - {o.subject})),
         )
-    return tuple(sorted(found.values()))
+    return _with_clients(move_plan, found.values())
+
+
+def _with_clients(
+    move_plan: MovePlan, announcements: Iterable[AnnouncedDowntime]
+) -> tuple[AnnouncedDowntime, ...]:
+    """Add the Services and the dependent workloads to each announcement, and sort them."""
+    clients: dict[str, set[str]] = defaultdict(set)
+    for edge in (e for e in move_plan.graph.edges if e.requires_health):
+        clients[edge.dependency].add(edge.client)
+    found = []
+    for d in announcements:
+        affected, queue = {d.workload}, [d.workload]
+        while queue:
+            queue += (new := clients[queue.pop()] - affected)
+            affected |= new
+        selecting = (s for s, keys in move_plan.graph.backends.items() if d.workload in keys)
+        services = tuple(sorted(s.replace("/", "/Service/") for s in selecting))
+        dependents = tuple(sorted(affected - {d.workload}))
+        found.append(msgspec.structs.replace(d, services=services, dependents=dependents))
+    return tuple(sorted(found))
 
 
 def _relevant_obstacles(move_plan: MovePlan) -> Iterator[Obstacle]:

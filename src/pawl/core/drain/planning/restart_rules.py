@@ -101,6 +101,18 @@ def state_blocker(c: Controller, pods: Sequence[Pod], constraints: MoveConstrain
     return None
 
 
+def update_stops_all_pods(c: Controller) -> bool:
+    """Return whether a change of the pod template leaves the workload without a Ready pod.
+
+    See https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#strategy.
+    """
+    if c.kind == "StatefulSet":
+        return c.replicas == 1 and c.strategy != "OnDelete"
+    if c.kind != "Deployment" or not c.replicas:
+        return False
+    return c.strategy == "Recreate" or max_unavailable_pods(c) >= c.replicas
+
+
 def max_unavailable_pods(c: Controller) -> int:
     """Return the number of pods that may be unavailable during a rolling update of the workload."""
     surge = resolve_int_or_percent(c.max_surge or DEFAULT_ROLLING_SHARE, c.replicas, round_up=True)

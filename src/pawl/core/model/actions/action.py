@@ -57,6 +57,11 @@ class Action(
         return not self.NON_DISRUPTIVE
 
     @property
+    def changed_add_ons(self) -> tuple[str, ...]:
+        """The add-ons that get another version in this step, by `AddOn.workload`."""
+        return ()
+
+    @property
     def kind(self) -> str:
         """The name that identifies this type of action in a plan's JSON."""
         return str(self.__struct_config__.tag)

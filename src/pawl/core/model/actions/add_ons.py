@@ -67,6 +67,10 @@ class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
         """Return the kubelet's release, which contains kubeadm."""
         return host_components(self.host, self.target, "kubelet")
 
+    @property
+    def changed_add_ons(self) -> tuple[str, ...]:
+        return tuple(self.old)
+
     def rollout_seconds(self, state: ClusterState) -> float:
         """Estimate the rollout's seconds. All control plane nodes get kube-proxy at once."""
         if add_ons.KUBE_PROXY not in self.old:
@@ -97,6 +101,10 @@ class SetAddOnImages(Action, frozen=True, kw_only=True, tag="set-add-on-images")
 
     def after(self, state: ClusterState) -> ClusterState:
         return add_ons.with_add_on(state, AddOn(workload=self.workload, images=self.images))
+
+    @property
+    def changed_add_ons(self) -> tuple[str, ...]:
+        return (self.workload,)
 
     def rollout_seconds(self, state: ClusterState) -> float:
         return _rollout_seconds(self.workload, state, self.limits)
@@ -176,6 +184,10 @@ class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
             return add_ons.with_add_on(state, replace(found, helm=helm, rolling=""))
         new = add_ons.at_release(found.images, self.new)
         return add_ons.with_add_on(state, replace(found, images=new, rolling=""))
+
+    @property
+    def changed_add_ons(self) -> tuple[str, ...]:
+        return (self.workload,)
 
     def rollout_seconds(self, state: ClusterState) -> float:
         return _rollout_seconds(self.workload, state)
