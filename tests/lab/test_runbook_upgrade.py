@@ -191,7 +191,8 @@ def test_run_waits_for_metrics_while_a_drain_moves_prometheus(upgrade: Upgrade) 
     [next_node] = upgrade.events(event="step-started", step=f"nodes/{NEW}/upgrade/worker-2")
     evaluations = upgrade.events(event="metric-checks-evaluated")
     between = [e for e in evaluations if evicted["at"] < e["at"] < next_node["at"]]
-    assert any(e["why"].startswith("the metrics are unavailable") for e in between), between
+    # A query reaches either no Prometheus, or the new one before its first scrape.
+    assert {e["verdict"] for e in between if e["lacks_data"]} == {"inconclusive"}, between
     assert between[-1]["verdict"] == "pass"
     assert [e for e in evaluations if e["failed"]] == []
 

@@ -32,6 +32,7 @@ PROMETHEUS_PORT, REDIS_PORT, CLIENTS = 30090, 30379, 12
 """The same values as in objects.yaml."""
 SHIPPED = ROOT / "deploy/monitoring/prometheus-operator.yaml"
 _OPERATOR_CRDS = ("prometheuses", "servicemonitors", "podmonitors", "probes", "prometheusrules")
+_CHAOS_CRDS = "chaos-mesh-crds/*chaos.yaml"
 _CHAOS_CONTROLLERS = ("records", "condition", "desiredphase", "initFinalizers", "cleanFinalizers")
 
 
@@ -57,7 +58,7 @@ class Software:
 
     def crds(self) -> list[Object]:
         operator = (f"operator-crds/*_{name}.yaml" for name in _OPERATOR_CRDS)
-        return self._read(*operator, "chaos-mesh-crds/*_podchaos.yaml")
+        return self._read(*operator, _CHAOS_CRDS)
 
     def objects(self) -> list[Object]:
         """Return upstream's operator and kube-state-metrics, and the objects in objects.yaml."""
@@ -80,12 +81,15 @@ class Software:
         return [yaml.load(path.read_text(), yaml.CSafeLoader) for path in paths]
 
     def chaos_controller(self, kubeconfig: Path, directory: Path) -> AbstractContextManager[None]:
-        """Run the Chaos Mesh controller for PodChaos on this host. pod-kill needs no daemon."""
+        """Run the Chaos Mesh controller on this host. pod-kill needs no daemon."""
+        # The controller skips all remaining kinds of experiment after the first disabled one.
+        kinds = [crd["spec"]["names"]["singular"] for crd in self._read(_CHAOS_CRDS)]
+        controllers = [f"{kind}-{name}" for kind in kinds for name in _CHAOS_CONTROLLERS]
         Authority(directory).issue("tls")
         webhook_port, metrics_port = free_ports(2)
         environment = {
             **{"KUBECONFIG": str(kubeconfig), "CERTS_DIR": str(directory)},
-            "ENABLED_CONTROLLERS": ",".join(f"podchaos-{name}" for name in _CHAOS_CONTROLLERS),
+            "ENABLED_CONTROLLERS": ",".join(controllers),
             "ENABLE_LEADER_ELECTION": "false",
             **{"WEBHOOK_HOST": "127.0.0.1", "WEBHOOK_PORT": str(webhook_port)},
             **{"METRICS_HOST": "127.0.0.1", "METRICS_PORT": str(metrics_port)},
