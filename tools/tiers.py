@@ -153,7 +153,8 @@ SHARDS = {
         newest=False,
     ),
     "immutable": Tier(
-        "A killed upgrade from 1.30 to 1.31 that replaces every machine, without SSH",
+        "A killed upgrade from 1.30 to 1.31 that replaces every machine, and its rollback, with "
+        "the AWS cloud controller manager and without SSH",
         exclusive_labs=_labs("immutable"),
         covers=("machine templates",),
         artifacts="cluster",
