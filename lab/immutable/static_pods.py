@@ -37,6 +37,12 @@ def render(seed: Seed, files: Files) -> None:
     del files[f"{_ENABLED}/pawl-containers.service"]
     files.text("/etc/systemd/system/graceful-shutdown.service", _SHUTDOWN_UNIT)
     files.enable("graceful-shutdown.service")
+    if seed.lab.cloud_controller:
+        # The remedy of PAWL-G008. A 1.31 kubelet that reaches a 1.30 API server starts only static
+        # pods, and the cloud controller manager is a DaemonSet.
+        kubeconfig = files["/etc/kubernetes/kubelet.kubeconfig"]
+        local = kubeconfig.content.decode().replace(seed.api, "https://127.0.0.1:6443")
+        files.text("/etc/kubernetes/kubelet.kubeconfig", local, kubeconfig.mode)
     path = "/etc/kubernetes/kubelet.json"
     files.text(path, json.dumps(json.loads(files[path].content) | {"staticPodPath": _MANIFESTS}))
     for component in CONTROL_PLANE:
