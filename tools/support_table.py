@@ -58,9 +58,8 @@ GAPS = {
     "Rehearsals": "Kubernetes before 1.30, 1.35, KMS, cloud providers, persistent volumes and "
     "arm64 are untested.",
     "Monitoring": "A running kube-prometheus, the Grafana dashboard, the scan CronJob's pod "
-    "and faults that need `chaos-daemon` are untested. The `runbook` shard has never run, so a "
-    "drain of Prometheus, killed pods in a soak and a window that closes in a drain are only "
-    "simulated.",
+    "and faults that need `chaos-daemon` are untested. prometheus-operator has run only with "
+    "Prometheus 2.34.",
     "Official releases": "The test clusters use mirrors, so the official binaries, signatures, "
     "packages, images and release notes are untested. `official-releases.yml` checks them.",
     "CI workflows": "No workflow has run on GitHub or GitLab. The Argo Workflows template has run "
