@@ -44,6 +44,13 @@ IMAGES = {
 """The owner and name of each machine image."""
 
 
+def _instance_metadata(environ: Any, start_response: Any) -> list[bytes]:
+    """Serve the identity document, which the cloud controller manager 1.31 reads and moto lacks."""
+    exists = environ["PATH_INFO"] == "/latest/dynamic/instance-identity/document"
+    start_response("200 OK" if exists else "404 Not Found", [])
+    return [json.dumps({"region": REGION} if exists else {}).encode()]
+
+
 def serve_api(
     after_request: Callable[[], None], lock: threading.Lock, log: Path, other_address: str = ""
 ) -> dict[str, str]:
@@ -63,6 +70,8 @@ def serve_api(
         )  # fmt: skip
 
     def handle(environ: Any, start_response: Any) -> Any:
+        if environ["PATH_INFO"].startswith("/latest/"):
+            return _instance_metadata(environ, start_response)
         signed = re.search(r"=pawl/\d+/[^/]+/([^/]+)/", environ.get("HTTP_AUTHORIZATION", ""))
         with lock:  # so that no client sees an instance before it has its lab address
             if signed:

@@ -28,7 +28,7 @@ NAME = "aws-cloud-controller-manager"
 _MODULE = "k8s.io/cloud-provider-aws"
 _IMAGE = "provider-aws/cloud-controller-manager"
 _MASTER_TAINT = "node-role.kubernetes.io/master"
-# With a VPC, a subnet and a cluster ID, the controller does not need the instance metadata service.
+# With a VPC, a subnet and a cluster ID, the controller does not look up its own instance.
 _CLOUD_CONFIG = """\
 [Global]
 Region = {region}
@@ -91,19 +91,22 @@ def objects(lab: LabSpec, account: Account, minor: str) -> list[Object]:
     container["image"] = f"registry.k8s.io/{_IMAGE}:v{RELEASES[minor]}"
     container["args"].append("--cloud-config=/etc/aws/cloud.conf")
     container["volumeMounts"] = [{"name": "config", "mountPath": "/etc/aws"}]
-    credentials = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
-    container["env"] = [{"name": name, "value": "lab"} for name in credentials]
-    return [*items, _config_map(lab, account), daemon_set]
+    url = f"http://{lab.network.gateway}:{urlsplit(account.environment['AWS_ENDPOINT_URL']).port}"
+    container["env"] = [
+        {"name": "AWS_ACCESS_KEY_ID", "value": "lab"},
+        {"name": "AWS_SECRET_ACCESS_KEY", "value": "lab"},
+        {"name": "AWS_EC2_METADATA_SERVICE_ENDPOINT", "value": url},
+    ]
+    return [*items, _config_map(lab, account, url), daemon_set]
 
 
-def _config_map(lab: LabSpec, account: Account) -> Object:
-    port = urlsplit(account.environment["AWS_ENDPOINT_URL"]).port
+def _config_map(lab: LabSpec, account: Account, url: str) -> Object:
     subnets = account.client("ec2").describe_subnets()["Subnets"]
     text = _CLOUD_CONFIG.format(
         region=REGION,
         subnet=next(subnet for subnet in subnets if not subnet["DefaultForAz"]),
         cluster=lab.name,
-        url=f"http://{lab.network.gateway}:{port}",
+        url=url,
     )
     metadata = {"namespace": "kube-system", "name": NAME}
     data = {"cloud.conf": text}
