@@ -37,7 +37,7 @@ from pawl.core.report.report import build
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import DaemonSet, Deployment
 from pawl.simulator.kubernetes.services import SimService
-from support.sim.add_ons import CILIUM, with_add_ons
+from support.sim.add_ons import CILIUM, INGRESS, with_add_ons
 from support.sim.churn import assert_churn_causes_no_pause
 from support.sim.clusters import CONTROL_PLANE, ETCD, FAST_POLICY, prepare_node_upgrade
 from support.sim.harness import (
@@ -366,3 +366,22 @@ async def test_rollback_of_the_suspected_change_is_offered_before_cheaper_ones()
 @virtual
 async def test_ordinary_churn_does_not_pause_a_run(seed: int) -> None:
     await assert_churn_causes_no_pause(seed)
+
+
+@virtual
+async def test_add_on_that_fails_after_later_steps_gets_advice_for_its_own_upgrade() -> None:
+    cluster = with_add_ons(
+        cluster_with(), replace(INGRESS, workload=APP, version="", versions={"1.37": "2.0.0"})
+    )
+    plan = build_plan(cluster, Target(kubernetes="1.37.0"))
+    result = await run_plan(
+        cluster, plan, listener=AtStep(plan, UpgradeNode, partial(fail, cluster))
+    )
+    assert result.outcome == "paused"
+    assert "The last change before the regression began was nodes/" in result.why
+    assert (
+        "itself upgraded in add-ons/app-2.0.0/install. To review its rollback, run "
+        "`pawl rollback --only add-ons`."
+    ) in result.why
+    back = await roll_back(cluster, only=("add-ons",))
+    assert [s.action.changed_add_ons for s in back.steps if s.action.changed_add_ons] == [(APP,)]

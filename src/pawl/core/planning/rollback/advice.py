@@ -91,11 +91,24 @@ def rollback_advice(plan: Plan, view: RunState, state: ClusterState) -> str:
             f"A rollback is available: {step.rollback.description} Review it with `{command}`; "
             "add --yes to run it."
         )
-    return (
-        f"The last change before the regression began was {suspect.id}. {offer}"
-        if suspect
-        else offer
-    )
+    if suspect:
+        offer = f"The last change before the regression began was {suspect.id}. {offer}"
+    # A new version can fail long after its rollout, when other steps have followed.
+    own = _upgrade_of_regressed_add_on(plan, view, state)
+    if own and own is not step:
+        offer += f" The failing add-on was itself upgraded in {own.id}."
+        if own.rollback.name not in (NONE, SNAPSHOT):
+            offer += f" To review its rollback, run `{smallest_rollback(own, plan, '').command}`."
+    return offer
+
+
+def _upgrade_of_regressed_add_on(plan: Plan, view: RunState, state: ClusterState) -> Step | None:
+    """Return the last completed step that changed an add-on for which the run is paused."""
+    regressed = {a.workload for a in state.add_ons if view.regressions.keys() & a.workloads}
+    for step in reversed(plan.steps):
+        if view.step(step.id).done and regressed.intersection(step.action.changed_add_ons):
+            return step
+    return None
 
 
 def published_template_notes(plan: Plan, view: RunState, state: ClusterState) -> Iterator[str]:
