@@ -48,7 +48,7 @@ def replacements_and_installs(run: PawlRun) -> list[str]:
     """Return the phase of each completed surge and add-on installation, in order."""
     effects = [e for e in run.seen if e["event"] == "effect-done"]
     chosen = [e for e in effects if e["effect"] in ("surge", "install-add-on")]
-    return [e["step"].partition("/")[0] for e in chosen]
+    return [e["step"].removeprefix("rollback/").partition("/")[0] for e in chosen]
 
 
 def run_until_killed(run: PawlRun, effect: str) -> None:
