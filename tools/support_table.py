@@ -42,8 +42,8 @@ GAPS = {
     "20.10 ran on one node, with cri-dockerd 0.3.20.",
     "Network plugins": "Cilium was upgraded from 1.18 to 1.19, without Envoy or Hubble. Its agents "
     "are Ready before they have loaded their BPF programs, so existing pods can recover after a "
-    "rollback has ended. flannel has not been upgraded through `add_ons`, and the `calico` shard "
-    "has not passed yet.",
+    "rollback has ended. Calico was upgraded from 3.30 to 3.31, with local builds, VXLAN and "
+    "iptables, and without its API server. flannel has not been upgraded through `add_ons`.",
     "Load balancers": "keepalived failed over between two machines, but not in a complete upgrade. "
     "kube-vip has only an [unrecorded test](../project/benchmarks.md#other-observations) as a "
     "static pod in ARP mode.",
@@ -51,8 +51,9 @@ GAPS = {
     "against an emulated AWS API. No cloud load balancer has been tested.",
     "Large clusters": "More than a few nodes, concurrent node upgrades, workers that join or fail, "
     "`--node` and `--confirm-nodes` are only simulated.",
-    "Add-ons": "OCI charts, upgrades through Argo CD or Flux, cloud controller managers, Rook Ceph "
-    "and Longhorn are only simulated.",
+    "Add-ons": "OCI charts, upgrades through Argo CD or Flux, Rook Ceph and Longhorn are only "
+    "simulated. The record of the `immutable` shard predates its cloud controller manager and its "
+    "rollback, which have completed only in a run that needed a manual repair of the lab.",
     "Maintenance": "The only real `pawl maintain` plan was a containerd upgrade. The example hooks "
     "are untested.",
     "Rehearsals": "Kubernetes before 1.30, 1.35, KMS, cloud providers, persistent volumes and "
