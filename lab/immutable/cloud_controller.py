@@ -57,8 +57,7 @@ def ensure() -> Path:
 async def _build(builds: GoModules, draft: Path) -> None:
     go = await builds.toolchain(draft / "work")
     newest = f"v{[*RELEASES.values()][-1]}"
-    await go.run("mod", "download", f"{_MODULE}@{newest}")
-    source = Path((await go.run("list", "-m", "-f", "{{.Dir}}", f"{_MODULE}@{newest}")).strip())
+    source = await go.download(_MODULE, newest)
     shutil.copytree(source / "examples/existing-cluster/base", draft / "manifests")
     go_mod = pinned_go_mod((source / "go.mod").read_text(), {_MODULE: newest})
     (draft / "work/go.mod").write_text(go_mod)
@@ -73,7 +72,7 @@ def publish_images(mirror_root: Path) -> None:
     """Add an image of each release to the mirror whose root file system is `mirror_root`."""
     for release in RELEASES.values():
         files = {f"/bin/{NAME}": ensure() / "bin" / release}
-        registry.publish(mirror_root / mirror.ROOT / "images", f"{_IMAGE}:v{release}", files)
+        registry.publish(mirror_root / mirror.IMAGES, f"{_IMAGE}:v{release}", files)
 
 
 def objects(lab: LabSpec, account: Account, minor: str) -> list[Object]:

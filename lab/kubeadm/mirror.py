@@ -17,7 +17,7 @@ from pawl.core.ports.artifacts import Artifact
 
 ROOT = "srv/mirror"
 """The directory that `labapp mirror` serves."""
-_IMAGES = f"{ROOT}/images"
+IMAGES = f"{ROOT}/images"
 _PACKAGED = ("kubelet", "kubeadm", "kubectl")
 
 
@@ -71,7 +71,7 @@ def build(cache: Path, fetch: Callable[[str, str], Artifact], lab: LabSpec, arch
             for name in (*CONTROL_PLANE, "kube-proxy"):
                 tools = registry.network_tools() if name == "kube-proxy" else {}
                 content = {f"{registry.BIN}/{name}": binaries[name], **tools}
-                registry.publish(draft / _IMAGES, f"{name}:v{version}", content)
+                registry.publish(draft / IMAGES, f"{name}:v{version}", content)
             defaults = default_tags(binaries["kubeadm"], version)
             for name, needed in tags.items():
                 needed.add(defaults[name])
@@ -87,10 +87,10 @@ def build(cache: Path, fetch: Callable[[str, str], Artifact], lab: LabSpec, arch
                 packages.publish_containerd(draft / ROOT, releases)
         coredns = {"/coredns": artifacts["coredns", COREDNS].file("coredns").path}
         for tag in tags["coredns/coredns"]:
-            registry.publish(draft / _IMAGES, f"coredns/coredns:{tag}", coredns)
+            registry.publish(draft / IMAGES, f"coredns/coredns:{tag}", coredns)
         pause = {"/labapp": labapp_binary(archive)}
         for tag in tags["pause"]:
-            registry.publish(draft / _IMAGES, f"pause:{tag}", pause, ("/labapp", "pause"))
+            registry.publish(draft / IMAGES, f"pause:{tag}", pause, ("/labapp", "pause"))
 
     return image.make(cache, inputs, archive, fill)
 
@@ -105,4 +105,4 @@ def publish_etcd(machine_root: Path, etcd: Artifact) -> None:
     """Add an etcd image to the mirror whose root file system is `machine_root`."""
     content = {f"{registry.BIN}/{file.name}": file.path for file in etcd.files}
     entry_point = (f"{registry.BIN}/etcd",)
-    registry.publish(machine_root / _IMAGES, f"etcd:{etcd.version}-0", content, entry_point)
+    registry.publish(machine_root / IMAGES, f"etcd:{etcd.version}-0", content, entry_point)

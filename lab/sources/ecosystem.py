@@ -72,9 +72,7 @@ async def _build(builds: GoModules, draft: Path) -> None:
     go = await builds.toolchain(draft / "work", CGO_ENABLED="1")  # flannel contains C code
     sources = {}
     for name, (module, version, _, manifest) in PROJECTS.items():
-        await go.run("mod", "download", f"{module}@v{version}")
-        listed = await go.run("list", "-m", "-f", "{{.Dir}}", f"{module}@v{version}")
-        sources[name] = Path(listed.strip())
+        sources[name] = await go.download(module, f"v{version}")
         copy = shutil.copytree if (sources[name] / manifest).is_dir() else shutil.copy
         copy(sources[name] / manifest, draft / "manifests" / name)
     # Argo CD imports k8s.io/kubernetes, so its go.mod pins all Kubernetes libraries.

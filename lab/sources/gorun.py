@@ -55,6 +55,15 @@ class Go:
         """Run later commands with another Go release, which Go downloads and verifies."""
         self._environment["GOTOOLCHAIN"] = f"go{version}"
 
+    async def download(self, module: str, version: str) -> Path:
+        """Download a module's release, such as "v1.2.3", and return its directory.
+
+        Raises:
+            GoFailed: The module could not be downloaded or verified.
+        """
+        await self.run("mod", "download", f"{module}@{version}")
+        return Path((await self.run("list", "-m", "-f", "{{.Dir}}", f"{module}@{version}")).strip())
+
     async def run(
         self, *arguments: str, line: Callable[[str], None] = _ignore, may_fail: bool = False
     ) -> str:

@@ -44,9 +44,7 @@ async def _build(builds: GoModules, draft: Path) -> None:
     go = await builds.toolchain(draft / "work")
     sources = {}
     for name, (project, directory) in _MANIFESTS.items():
-        await go.run("mod", "download", "@".join(project))
-        listed = await go.run("list", "-m", "-f", "{{.Dir}}", "@".join(project))
-        sources[project] = Path(listed.strip())
+        sources[project] = await go.download(*project)
         shutil.copytree(sources[project] / directory, draft / "manifests" / name)
     # The go.mod of Chaos Mesh pins all Kubernetes libraries.
     upstream = (sources[CHAOS_MESH] / "go.mod").read_text()

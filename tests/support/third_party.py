@@ -32,9 +32,8 @@ def go_module_directory(module: str, version: str, directory: str) -> Path:
 
     async def download(work: Path) -> Path:
         go = await GoModules(work, go_cache=os.environ.get("PAWL_GO_CACHE", "")).toolchain(work)
-        await go.run("mod", "download", f"{module}@{version}")
-        source = await go.run("list", "-m", "-f", "{{.Dir}}", f"{module}@{version}")
-        return Path(shutil.copytree(Path(source.strip(), directory), work / "copy"))
+        source = await go.download(module, version)
+        return Path(shutil.copytree(source / directory, work / "copy"))
 
     return _cached(f"{Path(module).name}-{version}-{Path(directory).name}", download)
 

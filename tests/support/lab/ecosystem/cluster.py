@@ -45,7 +45,7 @@ class ApplicationCluster(Cluster):
 
     def publish_image(self, reference: str, files: images.Files, nodes: Iterable[str]) -> None:
         """Serve an image from the lab's mirror, and make the nodes pull it from there."""
-        root = Path(f"/proc/{self.lab.machine('mirror').leader()}/root", mirror.ROOT, "images")
+        root = Path(f"/proc/{self.lab.machine('mirror').leader()}/root", mirror.IMAGES)
         hosts = f'[host."http://{self.lab.spec.network.mirror}"]\n'
         host, _, image = reference.partition("/")
         registry.publish(root, image, files)
