@@ -63,8 +63,12 @@ class Prober:
             self._etcd, f"https://{self.address(machine)}:2379/health", '"health":"true"'
         )
 
+    def _api_url(self, address: str) -> str:
+        is_balancer = address == str(self.lab.network.load_balancer)
+        return f"https://{address}:{6443 if is_balancer else self.lab.api_port}"
+
     def api_ready(self, address: str) -> bool:
-        url = f"https://{address}:6443/readyz"
+        url = f"{self._api_url(address)}/readyz"
         return self._responds_with(self._api, url, "ok", sni_hostname="kubernetes")
 
     def proxy_serves(self, machine: MachineSpec) -> bool:
@@ -112,7 +116,7 @@ class Prober:
             headers["Content-Type"] = "application/apply-patch+yaml"
         try:
             answer = self._api.request(
-                method, f"https://{address}:6443{path}", json=body, headers=headers
+                method, self._api_url(address) + path, json=body, headers=headers
             )
         except httpx2.HTTPError as error:
             raise NotReady(f"{method} {path} at {address}: {error}") from error

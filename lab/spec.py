@@ -128,7 +128,10 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the nodes of an immutable lab use the AWS cloud controller manager."""
     root_module: str = ""
     """A Terraform directory that an immutable lab applies instead of its own module, by running the
-    script `create` in it. Its machines get their role from the tag `Role`, and run `versions`."""
+    script `create` in it with the lab's address range. Its machines get their role from the tag
+    `Name`, and their versions from an Ignition file."""
+    api_port: int = 6443
+    """The port of an immutable lab's API servers. The load balancer always listens on 6443."""
     token: str = ""
     """Random, fixed for the lab's life: etcd's initial cluster token."""
 

@@ -84,7 +84,8 @@ class Account:
             self._start_cloud()
         if spec.root_module:
             environment = os.environ | self.environment
-            subprocess.run(["./create"], cwd=self.module, env=environment, check=True)
+            command = ["./create", str(spec.network.hosts)]
+            subprocess.run(command, cwd=self.module, env=environment, check=True)
         else:
             self.tofu("init")
             self.tofu("apply", "-auto-approve")

@@ -24,6 +24,7 @@ from moto.core.models import DEFAULT_ACCOUNT_ID
 from moto.ec2.models import ec2_backends
 from moto.ec2.models.amis import Ami
 from moto.elb.models import elb_backends
+from moto.elbv2.models import elbv2_backends
 from moto.moto_server.werkzeug_app import DomainDispatcherApplication, create_backend_app
 from werkzeug.serving import make_server
 
@@ -104,20 +105,23 @@ def serve(lab: Lab) -> None:
     account, lock, spec = Account(lab.dir), threading.Lock(), lab.spec
     ec2: Any = ec2_backends[DEFAULT_ACCOUNT_ID][REGION]
     balancers: Any = elb_backends[DEFAULT_ACCOUNT_ID][REGION]
+    elbv2: Any = elbv2_backends[DEFAULT_ACCOUNT_ID][REGION]
 
     def update() -> None:
         for interface in ec2.enis.values() if spec.root_module else ():
             instances.assign_member_address(interface)
         for instance in ec2.all_instances():
             instances.update(instance)
-        for balancer in balancers.load_balancers.values():
-            elb.update({i: ec2.get_instance(i).private_ip for i in balancer.instance_ids})
+        registered = [i for b in balancers.load_balancers.values() for i in b.instance_ids]
+        registered += [i for group in elbv2.target_groups.values() for i in group.targets]
+        elb.update({i: ec2.get_instance(i).private_ip for i in registered})
 
     bridge = str(spec.network.gateway) if spec.cloud_controller else ""
     environment = serve_api(update, lock, account.call_log, bridge)
     elb = Elb(lab.machine("lb"))
     instances = Instances(lab, elb)
     balancers.describe_instance_health = lambda *_: elb.instance_states()
+    elbv2.describe_target_health = lambda *_: elb.target_health(spec.api_port)
     _provider, environment["TF_REATTACH_PROVIDERS"] = (
         plugin.listen(real_provider.RealProvider(real_provider.install(), account.module))
         if spec.real_provider

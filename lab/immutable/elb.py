@@ -1,4 +1,4 @@
-"""Makes the lab's HAProxy behave like the Classic Load Balancer in moto.
+"""Makes the lab's HAProxy behave like the Classic Load Balancer or the target group in moto.
 
 Like a load balancer with a long connection draining timeout, it keeps established connections to a
 deregistered instance.
@@ -10,6 +10,8 @@ import csv
 import socket
 import time
 from collections.abc import Mapping
+
+from moto.elbv2.models import FakeHealthStatus
 
 from lab.machines.machine import LabMachine
 
@@ -53,6 +55,16 @@ class Elb:
             }
             for instance in {**self._registered, **self._routed}
         ]
+
+    def target_health(self, port: int) -> list[FakeHealthStatus]:
+        """Return the response of DescribeTargetHealth for targets with this port."""
+        found = []
+        for each in self.instance_states():
+            state = "healthy" if each["State"] == "InService" else "unhealthy"
+            if each["InstanceId"] not in self._registered:
+                state = "draining"
+            found.append(FakeHealthStatus(each["InstanceId"], str(port), None, state))
+        return found
 
     def _command(self, line: str) -> str:
         with socket.socket(socket.AF_UNIX) as connection:

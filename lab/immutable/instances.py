@@ -1,18 +1,18 @@
 """Runs a lab machine for each EC2 instance in moto.
 
-A machine's version comes only from the S3 object that its user data names. If the object's hash
-differs from the one in the user data, the instance runs but its machine never boots.
+A machine's version comes only from the S3 object that its user data names at its launch. If that
+object is missing or has another hash, the instance runs but its machine never boots.
 """
 
 from __future__ import annotations
 
 import json
+import re
 import threading
 import time
 from base64 import b64decode
 from collections import defaultdict
 from collections.abc import Callable
-from hashlib import sha256
 from itertools import cycle
 from typing import Any
 
@@ -20,15 +20,17 @@ import boto3
 from moto.ec2.models.instances import InstanceState
 
 from lab.cluster import Lab
+from lab.immutable.boot_files import read_versions
 from lab.immutable.elb import Elb
 from lab.machines.addressing import capacity
 from lab.spec import LabRole
 
 _TRANSITIONS = {"stopped": ("stopping", 64), "terminated": ("shutting-down", 32)}
 """The name and code of the state that EC2 reports while the machine is still shutting down."""
-_ROLE_TAGS = {"etcd": "etcd", "k8s-master": "control-plane", "k8s-worker": "worker"}
+_ROLES = {"etcd": "etcd", "master": "control-plane", "worker": "worker"}
+"""The role of an instance whose tag `Name` contains this word, in a module other than the lab's."""
 _UNUSED_HOSTS = range(200, 250)
-"""Host numbers for the primary interface of etcd instances, which nothing listens on."""
+"""Host numbers for the primary interface of etcd instances that serve on a second interface."""
 
 
 class Instances:
@@ -41,6 +43,11 @@ class Instances:
         self._final_states: dict[str, Any] = {}
         self._slots = {role: cycle(range(capacity(role))) for role in ("control-plane", "worker")}
         self._unused_hosts = cycle(_UNUSED_HOSTS)
+        self._members = {
+            str(self._network.address(m.role, m.slot)): m.name
+            for m in lab.dir.machines()
+            if m.role == "etcd"
+        }
         self._member_locks: dict[str, threading.Lock] = defaultdict(threading.Lock)
 
     def update(self, instance: Any) -> None:
@@ -66,12 +73,15 @@ class Instances:
 
     def _role(self, instance: Any) -> Any:
         if self._spec.root_module:
-            return _ROLE_TAGS.get(_tag(instance, "Role"))
+            words = re.split("[ -]", _tag(instance, "Name"))
+            return next((_ROLES[word] for word in words if word in _ROLES), None)
         return _user_data(instance)["role"]
 
     def _launch(self, instance: Any, role: LabRole) -> threading.Thread:
         if role == "etcd":
-            address = self._network.hosts[next(self._unused_hosts)]
+            address = instance.private_ip
+            if address not in self._members:
+                address = self._network.hosts[next(self._unused_hosts)]
             thread = threading.Thread(target=self._run_member, args=(instance,))
         else:
             taken = {m.slot for m in self._lab.dir.machines() if m.role == role}
@@ -83,15 +93,8 @@ class Instances:
         thread.start()
         return thread
 
-    def _versions(self, instance: Any) -> dict[str, str] | None:
-        if self._spec.root_module:
-            return self._spec.versions
-        data = _user_data(instance)
-        content = self._s3.get_object(Bucket=data["bucket"], Key=data["key"])["Body"].read()
-        return json.loads(content) if sha256(content).hexdigest() == data["sha256"] else None
-
     def _run_node(self, instance: Any, role: LabRole, slot: int) -> None:
-        if not (versions := self._versions(instance)):
+        if not (versions := read_versions(self._s3, _user_data(instance))):
             return
         name = instance.private_dns_name.partition(".")[0]
         flags = [f"--provider-id=aws:///{instance.placement.zone}/{instance.id}"]
@@ -110,18 +113,20 @@ class Instances:
     def _run_member(self, instance: Any) -> None:
         """Run etcd while its volume and interface are attached. Detaching one cuts the power."""
 
+        def member() -> str | None:
+            addresses = (interface.private_ip_address for interface in [*instance.nics.values()])
+            return next((self._members[a] for a in addresses if a in self._members), None)
+
         def is_attached() -> bool:
-            return 1 in instance.nics and any(
+            return bool(member()) and any(
                 d.endswith("df") for d in [*instance.block_device_mapping]
             )
 
+        versions = read_versions(self._s3, _user_data(instance))
         _sleep_while(lambda: instance.state == "running" and not is_attached())
-        if instance.state != "running" or not (versions := self._versions(instance)):
+        name = member()
+        if instance.state != "running" or not versions or name is None:
             return
-        names = {
-            str(self._network.address(m.role, m.slot)): m.name for m in self._lab.dir.machines()
-        }
-        name = names[instance.nics[1].private_ip_address]
         with self._member_locks[name]:
             self._lab.replace(name, versions=versions)
             _sleep_while(lambda: instance.state == "running" and is_attached())

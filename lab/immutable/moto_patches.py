@@ -17,6 +17,7 @@ from moto.core.types import Base64EncodedString
 from moto.ec2.models.elastic_network_interfaces import NetworkInterfaceBackend
 from moto.ec2.models.instances import Instance
 from moto.ec2.models.launch_templates import LaunchTemplateVersion
+from moto.elbv2.models import FakeTargetGroup
 from moto.route53.responses import Route53
 
 
@@ -41,13 +42,15 @@ def apply() -> None:
         (InstanceState, "launch_template", None),
         (InstanceState, "__init__", record_launch),
         (LaunchTemplateVersion, "user_data", property(_user_data)),
-        (AutoScalingBackend, "update_attached_elbs", _update_attached_elbs),
+        (AutoScalingBackend, "update_attached_elbs", _update_balancers),
+        (AutoScalingBackend, "update_attached_target_groups", _update_balancers),
         (AutoScalingResponse, "describe_instance_refreshes", _no_instance_refreshes),
         (FakeAutoScalingGroup, "launch_template", property(_unless_mixed)),
     ):
         setattr(owner, name, value)
     for wrapped, name, wrapper in (
         (FakeAutoScalingGroup, "update", _keep_mixed_policy),
+        (FakeTargetGroup, "deregister", _ignore_unknown_targets),
         (LifecycleHook, "__init__", _without_notifications),
         (Instance, "terminate", _release_address),
         (Instance, "prep_nics", _copy_security_groups),
@@ -67,7 +70,7 @@ def _no_instance_refreshes(_: Any) -> Any:
     return ActionResult({"InstanceRefreshes": []})
 
 
-def _update_attached_elbs(backend: Any, name: str) -> None:
+def _update_balancers(backend: Any, name: str) -> None:
     """Register each instance once. moto does not allow deregistering the instances of a group."""
     group = backend.autoscaling_groups[name]
     launched = [
@@ -75,14 +78,25 @@ def _update_attached_elbs(backend: Any, name: str) -> None:
         for state in group.active_instances()
         if not state.was_registered and state.lifecycle_state == "InService"
     ]
+    is_suspended = "AddToLoadBalancer" in str(group.suspended_processes)
+    added = [] if is_suspended else [state.instance_id for state in launched]
     members = {state.instance_id for state in group.active_instances()}
+    removed = vars(group).get("ids", set()) - members
     for balancer in group.load_balancer_names or ():
-        if "AddToLoadBalancer" not in str(group.suspended_processes):
-            backend.elb_backend.register_instances(balancer, [s.instance_id for s in launched])
-        backend.elb_backend.deregister_instances(balancer, vars(group).get("ids", set()) - members)
+        backend.elb_backend.register_instances(balancer, added)
+        backend.elb_backend.deregister_instances(balancer, removed)
+    for arn in group.target_group_arns or ():
+        backend.elbv2_backend.register_targets(arn, [{"Id": each} for each in added])
+        backend.elbv2_backend.deregister_targets(arn, [{"Id": each} for each in removed])
+    if group.load_balancer_names or group.target_group_arns:
         for state in launched:
             state.was_registered = True
     group.ids = members
+
+
+def _ignore_unknown_targets(group: Any, deregister: Any, targets: Any) -> None:
+    """Deregister targets. Unlike moto, AWS accepts those that are not registered."""
+    deregister(group, [target for target in targets if target["Id"] in group.targets])
 
 
 def _keep_mixed_policy(group: Any, update: Any, **new: Any) -> None:

@@ -41,7 +41,8 @@ def render(seed: Seed, files: Files) -> None:
         # The remedy of PAWL-G008. A 1.31 kubelet that reaches a 1.30 API server starts only static
         # pods, and the cloud controller manager is a DaemonSet.
         kubeconfig = files["/etc/kubernetes/kubelet.kubeconfig"]
-        local = kubeconfig.content.decode().replace(seed.api, "https://127.0.0.1:6443")
+        url = f"https://127.0.0.1:{seed.lab.api_port}"
+        local = kubeconfig.content.decode().replace(seed.api, url)
         files.text("/etc/kubernetes/kubelet.kubeconfig", local, kubeconfig.mode)
     path = "/etc/kubernetes/kubelet.json"
     files.text(path, json.dumps(json.loads(files[path].content) | {"staticPodPath": _MANIFESTS}))

@@ -84,7 +84,7 @@ def _api_server(seed: Seed, files: Files) -> None:
     etcd = [seed.machine] if seed.machine.stacked else seed.with_etcd()
     flags = [
         f"--advertise-address={seed.address()}",
-        "--secure-port=6443",
+        f"--secure-port={seed.lab.api_port}",
         f"--etcd-servers={','.join(f'https://{seed.address(m)}:2379' for m in etcd)}",
         f"--etcd-cafile={_PKI}/etcd-ca.crt",
         f"--etcd-certfile={_PKI}/apiserver-etcd-client.crt",

@@ -64,9 +64,9 @@ server, because no other could take over. HAProxy also uses the check interval a
 TLS handshake, so a shorter interval would mark busy servers as down."""
 
 
-def server_line(name: str, address: str) -> str:
+def server_line(name: str, address: str, port: int = 6443) -> str:
     """Return the line of an API server in the backend `apiservers`."""
-    return f"    server {name} {address}:6443"
+    return f"    server {name} {address}:{port}"
 
 
 def render(seed: Seed, files: Files) -> None:
@@ -78,7 +78,7 @@ def render(seed: Seed, files: Files) -> None:
         addresses = (
             seed.lab.network.address("control-plane", n) for n in range(MAX_CONTROL_PLANES)
         )
-        lines = [f"{server_line(str(a), str(a))} weight 0" for a in addresses]
+        lines = [f"{server_line(str(a), str(a), seed.lab.api_port)} weight 0" for a in addresses]
     text = f"{_GLOBAL}{ALONE if len(lines) == 1 else FALL}\n" + "\n".join(lines) + "\n"
     for name, port in NODE_PORTS.items():
         text += f"\nfrontend {name}\n    mode http\n    bind :{port}\n    timeout client 60s\n"
