@@ -17,6 +17,7 @@ from moto.core.types import Base64EncodedString
 from moto.ec2.models.elastic_network_interfaces import NetworkInterfaceBackend
 from moto.ec2.models.instances import Instance
 from moto.ec2.models.launch_templates import LaunchTemplateVersion
+from moto.ec2.responses.instances import InstanceResponse
 from moto.elbv2.models import FakeTargetGroup
 from moto.route53.responses import Route53
 
@@ -46,6 +47,8 @@ def apply() -> None:
         (AutoScalingBackend, "update_attached_target_groups", _update_balancers),
         (AutoScalingResponse, "describe_instance_refreshes", _no_instance_refreshes),
         (FakeAutoScalingGroup, "launch_template", property(_unless_mixed)),
+        (Instance, "cpu_credits", "standard"),
+        (InstanceResponse, "describe_instance_credit_specifications", _describe_credits),
     ):
         setattr(owner, name, value)
     for wrapped, name, wrapper in (
@@ -54,6 +57,7 @@ def apply() -> None:
         (LifecycleHook, "__init__", _without_notifications),
         (Instance, "terminate", _release_address),
         (Instance, "prep_nics", _copy_security_groups),
+        (InstanceResponse, "run_instances", _record_credits),
         (NetworkInterfaceBackend, "get_all_network_interfaces", _report_detached),
         (Route53, "_get_bool_param", _private_with_vpc),
     ):
@@ -122,6 +126,20 @@ def _copy_security_groups(instance: Any, prepare: Any, *args: Any, **kwargs: Any
     """Report the security groups of the primary network interface as those of the instance."""
     prepare(instance, *args, **kwargs)
     instance.security_groups = instance.security_groups or list(instance.nics[0].group_set)
+
+
+def _record_credits(response: Any, run: Any) -> Any:
+    """Launch instances, and store their CPU credit option. moto always reports `standard`."""
+    launched = run(response)
+    for instance in launched.result.instances:
+        instance.cpu_credits = response._get_param("CreditSpecification.CpuCredits", "standard")
+    return launched
+
+
+def _describe_credits(response: Any) -> Any:
+    instances = map(response.ec2_backend.get_instance, response._get_param("InstanceIds", []))
+    found = [{"InstanceId": i.id, "CpuCredits": i.cpu_credits} for i in instances]
+    return ActionResult({"InstanceCreditSpecifications": found})
 
 
 def _release_address(instance: Any, terminate: Any) -> Any:
