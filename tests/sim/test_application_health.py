@@ -368,14 +368,23 @@ async def test_ordinary_churn_does_not_pause_a_run(seed: int) -> None:
     await assert_churn_causes_no_pause(seed)
 
 
+def disconnect_service(cluster: SimCluster) -> None:
+    """Make the application's Service select no pods."""
+    cluster.world.services[0].pods = ()
+    cluster.world.settle()
+
+
+@pytest.mark.parametrize("fault", [fail, disconnect_service])
 @virtual
-async def test_add_on_that_fails_after_later_steps_gets_advice_for_its_own_upgrade() -> None:
+async def test_add_on_that_fails_after_later_steps_gets_advice_for_its_own_upgrade(
+    fault: Callable[[SimCluster], None],
+) -> None:
     cluster = with_add_ons(
         cluster_with(), replace(INGRESS, workload=APP, version="", versions={"1.37": "2.0.0"})
     )
     plan = build_plan(cluster, Target(kubernetes="1.37.0"))
     result = await run_plan(
-        cluster, plan, listener=AtStep(plan, UpgradeNode, partial(fail, cluster))
+        cluster, plan, listener=AtStep(plan, UpgradeNode, partial(fault, cluster))
     )
     assert result.outcome == "paused"
     assert "The last change before the regression began was nodes/" in result.why

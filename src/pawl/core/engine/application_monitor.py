@@ -132,6 +132,7 @@ class ApplicationMonitor:
                 healthy=d.state.healthy,
                 is_lasting=is_lasting,
                 began=d.began,
+                workloads=d.state.workloads,
             )
             for subject, d in tracker.degraded.items()
             if not d.awaits_node and not any(map(self.may_go_down, (subject, *d.state.workloads)))

@@ -84,6 +84,7 @@ class Regression(msgspec.Struct, frozen=True, kw_only=True):
         healthy: The number of healthy replicas. An acceptance does not cover a lower number.
         is_lasting: Whether it has had enough time to recover.
         began: The Unix time of its first failure, or None if a test has just found it.
+        workloads: The workloads behind a Service or an APIService.
     """
 
     subject: str
@@ -91,6 +92,7 @@ class Regression(msgspec.Struct, frozen=True, kw_only=True):
     healthy: int = 0
     is_lasting: bool = True
     began: float | None = None
+    workloads: tuple[str, ...] = ()
 
 
 class Baseline(msgspec.Struct, frozen=True, array_like=True):

@@ -231,6 +231,7 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
                 paused="",
                 paused_by="",
                 regressions={},
+                regressed_backends=(),
                 regression_began=None,
                 steps=steps,
                 waiting="",
@@ -275,6 +276,7 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
             return replace(
                 view,
                 regressions={r.subject: r.healthy for r in event.regressions},
+                regressed_backends=tuple(w for r in event.regressions for w in r.workloads),
                 regression_began=min(
                     (r.began for r in event.regressions if r.is_lasting and r.began),
                     default=event.at,

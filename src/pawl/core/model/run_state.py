@@ -150,6 +150,8 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     """Whether that verdict gives a nonzero exit code."""
     regressions: dict[str, int] = {}
     """The healthy replicas of each application for which the run is paused."""
+    regressed_backends: tuple[str, ...] = ()
+    """The workloads behind the Services and APIServices in `regressions`."""
     regression_began: float | None = None
     """The Unix time at which the regression for which the run is paused began."""
     accepted_regressions: dict[str, int] = {}

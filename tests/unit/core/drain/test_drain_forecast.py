@@ -426,6 +426,8 @@ def test_webhooks_with_the_same_single_backend_share_one_warning() -> None:
         ({"replicas": 2, "kind": "StatefulSet"}, False),
         ({"replicas": 1, "kind": "StatefulSet", "strategy": "OnDelete"}, False),
         ({"replicas": 1, "kind": "DaemonSet", "max_unavailable": "1"}, False),
+        ({"replicas": 1, "kind": "Rollout"}, False),
+        ({"replicas": 1, "kind": "Rollout", "strategy": "Canary", "max_unavailable": "1"}, True),
     ],
 )
 def test_add_on_is_down_if_its_update_stops_all_pods(spec: dict[str, Any], is_down: bool) -> None:

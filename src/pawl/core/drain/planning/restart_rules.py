@@ -108,7 +108,7 @@ def update_stops_all_pods(c: Controller) -> bool:
     """
     if c.kind == "StatefulSet":
         return c.replicas == 1 and c.strategy != "OnDelete"
-    if c.kind != "Deployment" or not c.replicas:
+    if c.kind not in ("Deployment", "Rollout") or not c.replicas:
         return False
     return c.strategy == "Recreate" or max_unavailable_pods(c) >= c.replicas
 

@@ -104,7 +104,8 @@ def rollback_advice(plan: Plan, view: RunState, state: ClusterState) -> str:
 
 def _upgrade_of_regressed_add_on(plan: Plan, view: RunState, state: ClusterState) -> Step | None:
     """Return the last completed step that changed an add-on for which the run is paused."""
-    regressed = {a.workload for a in state.add_ons if view.regressions.keys() & a.workloads}
+    failing = {*view.regressions, *view.regressed_backends}
+    regressed = {a.workload for a in state.add_ons if failing.intersection(a.workloads)}
     for step in reversed(plan.steps):
         if view.step(step.id).done and regressed.intersection(step.action.changed_add_ons):
             return step
