@@ -161,8 +161,14 @@ SHARDS = {
         newest=False,
     ),
     "vishwakarma": Tier(
-        "`pawl init --terraform` and a plan for the vishwakarma modules",
+        "An upgrade and a rollback of the vishwakarma modules",
         exclusive_labs=_labs("vishwakarma"),
+        artifacts="cluster",
+        newest=False,
+    ),
+    "tf-kube-aws": Tier(
+        "A refusal of the tf_kube_aws module, and its upgrade and rollback after pawl's advice",
+        exclusive_labs=_labs("tf_kube_aws"),
         artifacts="cluster",
         newest=False,
     ),

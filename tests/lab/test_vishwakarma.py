@@ -1,38 +1,43 @@
-"""Plan an upgrade of getamis/vishwakarma's unchanged modules, with the real AWS provider.
+"""Upgrade and roll back getamis/vishwakarma's unchanged modules.
 
-The instances run the lab's own machines, not the modules' Ignition files.
+The second test continues with the cluster of the first.
 """
 
 from __future__ import annotations
 
-import os
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 import yaml
 
+from support.lab import public_modules
 from support.lab.immutable import NEW, NEW_ETCD, OLD, OLD_ETCD, ImmutableCluster
 from support.lab.machines import LabMaker
+from support.lab.pawl_process import Pawl
 from support.lab.vishwakarma import prepare_example
 
 pytestmark = pytest.mark.conda
 
 
-def test_init_leads_to_a_plan_without_a_terraform_blocker(
-    lab_maker: LabMaker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    checkouts = Path(os.environ.get("PAWL_TEST_VISHWAKARMA", "")).resolve()
-    assert (checkouts / "plugins").is_dir(), "Set PAWL_TEST_VISHWAKARMA (see docs/project/lab.md)."
-    root = prepare_example(checkouts, tmp_path / "code", OLD, OLD_ETCD)
-    fields = {"etcd_members": 3, "workers": 2, "real_provider": True, "root_module": str(root)}
-    aws = ImmutableCluster(
-        lab_maker("amis", layout="immutable", kubernetes=OLD, etcd=OLD_ETCD, **fields)
-    )
-    for name, value in aws.account.environment.items():
-        monkeypatch.setenv(name, value)
-    files = {name: (root / name).read_bytes() for name in ("terraform.tfvars", "terraform.tfstate")}
+@pytest.fixture(scope="module")
+def aws(
+    lab_maker: LabMaker, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[ImmutableCluster]:
+    checkouts, directory = public_modules.provided_checkouts(), tmp_path_factory.mktemp("code")
+    root = prepare_example(checkouts, directory, OLD, OLD_ETCD)
+    with public_modules.applied(lab_maker, root) as aws:
+        yield aws
 
-    pawl = aws.initialized_pawl(tmp_path / "pawl")
+
+@pytest.fixture(scope="module")
+def pawl(aws: ImmutableCluster, tmp_path_factory: pytest.TempPathFactory) -> Pawl:
+    return aws.initialized_pawl(tmp_path_factory.mktemp("pawl"))
+
+
+def test_init_leads_to_a_complete_upgrade(
+    aws: ImmutableCluster, pawl: Pawl, tmp_path: Path
+) -> None:
     groups = yaml.safe_load(pawl.config.read_text())["groups"]
     assert {g["name"]: g["terraform"]["resource"] for g in groups} == {
         "etcd": "module.master.module.etcd.aws_instance.etcd",
@@ -42,8 +47,17 @@ def test_init_leads_to_a_plan_without_a_terraform_blocker(
     }
     assert {g["terraform"]["value"] for g in groups} == {"v{version}"}
 
+    files = aws.terraform_files()
     pawl.create_plan("--to", NEW, "--etcd", NEW_ETCD)
     publishes = [step["why"] for step in pawl.steps if step["id"].endswith("/publish")]
     assert len(publishes) == len(groups)
     assert all(why.startswith("Sets the Terraform variable") for why in publishes)
-    assert files == {name: (root / name).read_bytes() for name in files}
+    assert aws.terraform_files() == files
+
+    public_modules.assert_upgrades(aws, pawl, tmp_path, "vishwakarma")
+
+
+def test_completed_upgrade_is_rolled_back(
+    aws: ImmutableCluster, pawl: Pawl, tmp_path: Path
+) -> None:
+    public_modules.assert_rolls_back(aws, pawl, tmp_path)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,8 @@ from support.lab.pawl_process import Pawl
 OLD, NEW = KUBERNETES["1.30"], KUBERNETES["1.31"]
 OLD_ETCD, NEW_ETCD = ETCD["3.4"], ETCD["3.5"]
 _SOAKS = dict.fromkeys(("etcd", "control_plane", "node"), 5)
+_OTHER_INSTANCES = re.compile("bastion|cfssl")
+"""Matches the names of the instances of a public module that are not part of the cluster."""
 _GROUP_SETTINGS = ("MinSize", "MaxSize", "DesiredCapacity", "SuspendedProcesses", "Tags")
 
 
@@ -47,7 +50,7 @@ class ImmutableCluster:
         config = directory / "pawl.yaml"
         settings = yaml.safe_load(config.read_text())
         assert not {"ssh", "hosts"} & settings.keys()
-        assert settings["load_balancer"]["kind"] == "aws-elb"
+        assert settings["load_balancer"]["kind"] in ("aws-elb", "aws-nlb")
         assert all(group["terraform"]["variable"] for group in settings["groups"])
         additions = {
             "artifacts": msgspec.to_builtins(LAB_ARTIFACTS),
@@ -61,9 +64,22 @@ class ImmutableCluster:
         return pawl
 
     def instances(self) -> dict[str, Any]:
-        """Return the EC2 instances that are not terminated, by ID."""
-        found = (i for r in self.ec2.describe_instances()["Reservations"] for i in r["Instances"])
-        return {i["InstanceId"]: i for i in found if i["State"]["Name"] != "terminated"}
+        """Return the cluster's EC2 instances that are not terminated, by ID."""
+        found = {}
+        for reservation in self.ec2.describe_instances()["Reservations"]:
+            for instance in reservation["Instances"]:
+                names = {tag["Value"] for tag in instance.get("Tags", ()) if tag["Key"] == "Name"}
+                is_other = any(map(_OTHER_INSTANCES.search, names))
+                if instance["State"]["Name"] != "terminated" and not is_other:
+                    found[instance["InstanceId"]] = instance
+        return found
+
+    def terraform_files(self) -> dict[str, bytes]:
+        """Return the content of the root module's state and variables files."""
+        module = self.account.module
+        return {
+            f.name: f.read_bytes() for f in (*module.glob("*.tfvars*"), *module.glob("*.tfstate"))
+        }
 
     def group_settings(self) -> dict[str, Any]:
         groups = self.scaling.describe_auto_scaling_groups()["AutoScalingGroups"]
