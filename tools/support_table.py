@@ -52,8 +52,7 @@ GAPS = {
     "Large clusters": "More than a few nodes, concurrent node upgrades, workers that join or fail, "
     "`--node` and `--confirm-nodes` are only simulated.",
     "Add-ons": "OCI charts, upgrades through Argo CD or Flux, Rook Ceph and Longhorn are only "
-    "simulated. The record of the `immutable` shard predates its cloud controller manager and its "
-    "rollback, which have completed only in a run that needed a manual repair of the lab.",
+    "simulated.",
     "Maintenance": "The only real `pawl maintain` plan was a containerd upgrade. The example hooks "
     "are untested.",
     "Rehearsals": "Kubernetes before 1.30, 1.35, KMS, cloud providers, persistent volumes and "
