@@ -84,10 +84,10 @@ def install_crds(api: Api, *paths: Path) -> None:
 
 
 @contextmanager
-def api_server(d: Path, *etcd_flags: str) -> Iterator[Api]:
+def api_server(d: Path, *etcd_flags: str, version: str = OLD) -> Iterator[Api]:
     """Run etcd and an API server until the context exits, with their files in the directory `d`."""
     etcd = binaries("etcd", "3.5.33", d / "bin") / "etcd"
-    server = binaries("kube-apiserver", OLD, d / "bin") / "kube-apiserver"
+    server = binaries("kube-apiserver", version, d / "bin") / "kube-apiserver"
     authority = Authority(d)
     crt, key = authority.issue("kube-apiserver")
     admin_crt, admin_key = authority.issue("admin", organization="system:masters")

@@ -63,7 +63,7 @@ def with_workers(
         known = state.host(name)
         if not (known and known.reachable and name in world.hosts and world.hosts[name].up):
             return None
-        all_hosts = all_hosts.with_item(_host(world, name, clock_offset))
+        all_hosts = all_hosts.with_item(observe_host(world, name, clock_offset))
         if (node := state.node_on(name)) and node.name in world.nodes:
             proxy = _node(world, node.name, node.pods).kube_proxy
             all_nodes = all_nodes.with_item(replace(node, kube_proxy=proxy))
@@ -96,7 +96,7 @@ def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> C
         cluster=world.cluster,
         uid=world.uid,
         taken_at=world.now + clock_offset,
-        hosts=tuple(reuse.get(name) or _host(world, name, clock_offset) for name in names),
+        hosts=tuple(reuse.get(name) or observe_host(world, name, clock_offset) for name in names),
         members=()
         if "etcd member list" in world.silent
         else tuple(_member(world, host) for host in sorted(world.etcd.members)),
@@ -125,7 +125,8 @@ def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> C
     )
 
 
-def _host(world: World, name: str, clock_offset: float) -> Host:
+def observe_host(world: World, name: str, clock_offset: float) -> Host:
+    """Return one host as a reader sees it whose clock is `clock_offset` seconds ahead."""
     host = world.hosts[name]
     if host.group:
         version = host.current.get("kube-apiserver", "")
