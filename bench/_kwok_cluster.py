@@ -87,7 +87,7 @@ def connect(api: Api) -> httpx2.Client:
     """Return an administrator's client, which raises an exception for each error response."""
     context = ssl.create_default_context(cafile=api.authority.ca)
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    context.load_cert_chain(*map(api.kubeconfig.with_name, ("admin.crt", "admin.key")))
+    context.load_cert_chain(api.crt.with_name("admin.crt"), api.crt.with_name("admin.key"))
     hooks = {"response": [httpx2.Response.raise_for_status]}
     return httpx2.Client(
         base_url=api.url, verify=context, trust_env=False, timeout=None, event_hooks=hooks

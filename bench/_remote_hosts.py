@@ -39,11 +39,12 @@ async def serve(directory: Path, ports: Mapping[str, object]) -> asyncio.Server:
     async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with closing(writer), suppress(ConnectionError, EOFError):  # pawl may have been killed
             port, method, args, options = pickle.loads(await reader.read())
+            result = failure = None
             try:
-                reply = await getattr(ports[port], method)(*args, **options), None
+                result = await getattr(ports[port], method)(*args, **options)
             except PawlError as error:  # pickle cannot call the constructors of all errors
-                reply = None, (type(error), error.args, vars(error))
-            writer.write(pickle.dumps(reply))
+                failure = type(error), error.args, vars(error)
+            writer.write(pickle.dumps((result, failure)))
             await writer.drain()
 
     return await asyncio.start_unix_server(respond, directory / SOCKET, backlog=4096)

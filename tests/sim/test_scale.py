@@ -159,6 +159,28 @@ async def test_concurrent_drains_share_one_read_of_the_workloads() -> None:
 
 
 @virtual
+async def test_replacement_of_a_worker_rarely_lists_all_nodes() -> None:
+    cluster = SimCluster(workers=6, workloads=False, elections=None, policy=FAST_POLICY)
+    target = prepare_node_upgrade(cluster)
+    cluster.add_group("worker")
+    plan, session = build_plan(cluster, target), cluster.session()
+
+    class CountedLists(SimObserver):
+        lists = 0
+
+        async def refresh(self, state: ClusterState, *hosts: str, **options: Any) -> ClusterState:
+            self.lists += options.get("nodes") is None and "nodes" in options.get(
+                "parts", ["nodes"]
+            )
+            return await super().refresh(state, *hosts, **options)
+
+    session.observer = observer = CountedLists(session.process)
+    assert (await run_plan(cluster, plan, session=session)).outcome == "done"
+    # Six checks before the deletions list the nodes, and so does the control loop after them.
+    assert observer.lists <= 11 * 6
+
+
+@virtual
 async def test_soak_samples_workers_but_finds_a_crash_on_any_of_them_at_its_end() -> None:
     cluster = SimCluster(workers=24, workloads=False, kubeadm=True, policy=POLICY)
     plan, session = build_plan(cluster, prepare_node_upgrade(cluster)), cluster.session()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager
 
 from msgspec.structs import replace
@@ -14,7 +14,7 @@ from pawl.core.model.actions.action import is_unread
 from pawl.core.model.conditions import HOLDS, Verdict, Violated
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts.cluster import ClusterState, Node
-from pawl.core.model.facts.groups import Group, GroupProgress, Machine, Replacement
+from pawl.core.model.facts.groups import Group, GroupProgress, GroupRole, Machine, Replacement
 from pawl.core.ports.groups import Gate
 from pawl.core.steps.groups import ownership
 
@@ -208,11 +208,17 @@ class GroupControl:
             )
 
 
-async def observe_cluster(ctx: Context) -> ClusterState:
+async def observe_cluster(ctx: Context, nodes: Collection[str] | None = None) -> ClusterState:
     """Poll the cluster. Raises `Unreachable` without the node list, because a machine would then
-    appear to need no drain."""
-    state = await ctx.observe()
+    appear to need no drain. A gate must not pass `nodes` (see `Observer.refresh`)."""
+    state = await ctx.observe(nodes=nodes)
     return await observe_nodes(ctx) if is_unread(state, "nodes") else state
+
+
+def polled_nodes(role: GroupRole) -> Collection[str] | None:
+    """Return `nodes` for a poll outside a gate. The replacement of a worker relies on the watch,
+    which can fall behind unnoticed while an API server or an etcd member is replaced."""
+    return () if role == "worker" else None
 
 
 async def restore_groups(ctx: Context) -> list[str]:

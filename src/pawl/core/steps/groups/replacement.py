@@ -28,7 +28,7 @@ from pawl.core.steps import nodes
 from pawl.core.steps.cordons import NodeQuarantined, set_scale_down
 from pawl.core.steps.daemonsets import record_daemonsets
 from pawl.core.steps.groups import ownership, retirement, successor, template
-from pawl.core.steps.groups.control import GroupControl, observe_cluster
+from pawl.core.steps.groups.control import GroupControl, observe_cluster, polled_nodes
 from pawl.core.steps.groups.successor import POLL_SECONDS, BadMachine
 
 FAILED = "failed"
@@ -94,8 +94,9 @@ class MachineReplacement:
         new = (await control.describe()).machine(control.record.successor)
         if new:
             ownership.establish(self._step_ctx, control.name, [new.id])
-        if new and (node := (await observe_cluster(ctx)).node_on(new.name)):
-            await set_scale_down(ctx, node.name, disabled=False)
+            state = await observe_cluster(ctx, polled_nodes(action.role))
+            if node := state.node_on(new.name):
+                await set_scale_down(ctx, node.name, disabled=False)
         if was_gone and await control.has_surplus():
             # Something else deleted the old machine, so the group launches a second successor.
             await control.update(successor="")
@@ -136,7 +137,8 @@ class MachineReplacement:
             await self._control.describe(),
             template.publication(ctx, action).source,
         )
-        old = machines.remaining(await observe_cluster(ctx), group, source, action.target)
+        state = await observe_cluster(ctx, polled_nodes(action.role))
+        old = machines.remaining(state, group, source, action.target)
         found = [n for m in old if (n := ctx.state.node_on(m.name)) and n.ready]
         for node in (n for n in found if not markers.has_upgrade_taint(n)):
             async with ctx.effect("taint", node.name, on_host=False):

@@ -23,7 +23,7 @@ from pawl.core.preflight import down_components
 from pawl.core.steps import api_server, etcd_health, nodes
 from pawl.core.steps.controllers import release_lease
 from pawl.core.steps.cordons import uncordon
-from pawl.core.steps.groups.control import GroupControl, observe_cluster
+from pawl.core.steps.groups.control import GroupControl, observe_cluster, polled_nodes
 from pawl.core.steps.groups.deletion_checks import (
     existing_hosts,
     is_orphan,
@@ -128,6 +128,7 @@ async def delete(ctx: Context, action: ReplaceMachine, control: GroupControl) ->
         seconds=ctx.timeouts.machine_ready + (await control.describe()).hook_seconds,
         every=POLL_SECONDS,
         interruptible=True,
+        nodes=polled_nodes(action.role),
     )
     if action.role == "control-plane" and not control.record.machine.keeps_name:
         for name in CONTROLLERS:  # The other instances need not wait for the Lease to expire.
@@ -199,7 +200,7 @@ async def remove_leftovers(ctx: Context, control: GroupControl, node: str, backe
         ctx.safe_point()
         return f"node {node} is still running without its group."
 
-    await observe_cluster(ctx)
+    await observe_cluster(ctx, polled_nodes((await control.describe()).role))
     if node:
         if await ctx.poll(blocker, LOST_SECONDS, POLL_SECONDS) and ctx.view().aborted:
             return

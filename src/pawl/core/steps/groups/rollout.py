@@ -17,7 +17,7 @@ from pawl.core.model.plural import counted
 from pawl.core.steps.daemonsets import keeps_daemonsets, wait_for_daemonsets
 from pawl.core.steps.executors import performs
 from pawl.core.steps.groups import etcd_disk, retirement, successor, template
-from pawl.core.steps.groups.control import GroupControl, observe_cluster
+from pawl.core.steps.groups.control import GroupControl, observe_cluster, polled_nodes
 from pawl.core.steps.groups.replacement import (
     FAILED,
     MachineReplacement,
@@ -73,7 +73,7 @@ async def replace_machine(action: ReplaceMachine, ctx: Context) -> str:
 async def _begin(ctx: Context, action: ReplaceMachine, control: GroupControl) -> None:
     """Record the replacement of the step's machine, unless there is no machine to replace."""
     group = await control.describe(fresh=True)
-    await observe_cluster(ctx)
+    await observe_cluster(ctx, polled_nodes(action.role))
     if control.unfinished:  # A failed machine is replaced once its template has been fixed.
         failed = group.machine(control.record.successor)
         old = failed if failed and failed.outdated else None

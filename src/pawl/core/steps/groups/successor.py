@@ -22,7 +22,7 @@ from pawl.core.preflight import skew
 from pawl.core.steps import api_server, etcd_health
 from pawl.core.steps.cordons import set_scale_down, uncordon
 from pawl.core.steps.daemonsets import require_same_daemonsets, wait_for_daemonsets
-from pawl.core.steps.groups.control import GroupControl
+from pawl.core.steps.groups.control import GroupControl, polled_nodes
 from pawl.core.steps.groups.etcd_disk import DiskCheck
 from pawl.core.steps.pod_network import require_pod_network
 
@@ -125,7 +125,7 @@ async def wait_until_healthy(
         ctx.safe_point()
         new = await control.successor()
         # The gate lists the nodes before the old machine is deleted.
-        state = await ctx.observe(nodes=() if action.role == "worker" else None)
+        state = await ctx.observe(nodes=polled_nodes(action.role))
         reason: str | None = f"group {action.group} has not launched a new machine."
         if new is not None:
             ctx.for_action(replace(action, successor=new.name))  # Alerts about it are expected.
@@ -204,7 +204,7 @@ async def check_node(ctx: Context, action: ReplaceMachine, new: Machine) -> str:
 async def check_network(ctx: Context, name: str) -> None:
     """Test the pod network of a new node whose DaemonSets are Ready."""
     await require_pod_network(ctx, name)
-    if (node := (await ctx.observe()).node(name)) and node.cordoned_by:
+    if (node := (await ctx.observe(nodes=[name])).node(name)) and node.cordoned_by:
         await uncordon(ctx, name)  # A failed network check has cordoned it.
 
 
