@@ -98,14 +98,18 @@ def _campaign(seeds: tuple[int, ...], *other_tests: str) -> dict[str, Tier]:
     return {name: tier}
 
 
-_PYTHON_ONLY = ("tests/sim", "tests/property", "tests/unit", "tests/web")
+_UNMEASURED = ("tests/sim", "tests/property", "tests/unit", "tests/web")
+_PYTHON_ONLY = (*_UNMEASURED, "tests/safety")
 _REAL_SOFTWARE = ("tests/conformance", "tests/security")
 _REHEARSAL_INCIDENTS = "tests/slow/test_rehearsal_incidents.py"
 _ETCD_FAULTS = _labs("faults_etcd", "faults_replace")
 
+SAFETY = Suite("safety", ("tests/safety",), "not system and not full")
+"""The tests that must take every branch of the safety modules (`tool.coverage` in pyproject.toml).
+Measuring that doubles a test's duration, so they run in a process of their own."""
 TEST = Tier(
     "Static checks, and the tests that need only Python",
-    suites=(Suite("python", _PYTHON_ONLY, "not system and not full"),),
+    suites=(Suite("python", _UNMEASURED, SAFETY.markers), SAFETY),
     artifacts="",
     newest=False,
 )

@@ -1,7 +1,7 @@
 """The new version breaks a component, and pawl's advice leads back to a healthy cluster.
 
 docs/how-to/repair.md lists the states that need a manual repair, with their reasons. They are
-tested in test_repair.py and test_group_repair.py.
+tested in tests/safety.
 """
 
 from __future__ import annotations

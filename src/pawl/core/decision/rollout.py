@@ -48,8 +48,7 @@ class RolloutProgress:
             return continuing
         busy = Counter(w for s in self.in_progress.values() if s.slot for w in s.slot.workloads)
         for step in ready:
-            if not step.slot:
-                break
+            assert step.slot  # Steps without a slot were returned above.
             if self.completions_needed(step.slot) > len(self.completions):
                 count = len(self.in_progress)
                 cause = "`policy.limits`" if count >= step.slot.limit else "the ramp-up"

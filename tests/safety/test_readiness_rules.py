@@ -13,6 +13,7 @@ from pawl.check.inventory.facts import Container, InventoryFacts, Release, Workl
 from pawl.check.rollback.components import add_on_findings, new_settings
 from pawl.check.rollback.objects import ObjectCheck
 from pawl.check.rollback.versions import Downgrade
+from pawl.check.scan.facts import UnreadableObjects
 from pawl.core.model.facts.host_config import Document, FlagUse, HostUse
 from pawl.core.model.version import Version
 from pawl.core.preflight.removed import ComponentUpgrade
@@ -158,3 +159,61 @@ def test_add_on_that_needs_the_new_version_is_reported_unless_the_plan_reverts_i
 
     assert blockers() == ["DaemonSet n/a", "Helm release n/1.34"]
     assert blockers("n/DaemonSet/a") == ["Helm release n/1.34"]
+
+
+@pytest.mark.parametrize(
+    ("name", "flags", "expected"),
+    [
+        ("kube-proxy", "--proxy-mode=nftables", ["the nftables mode"]),
+        ("kube-proxy", "--proxy-mode=nftables --feature-gates=NFTablesProxyMode=true", []),
+        ("kube-proxy", "--proxy-mode=ipvs --feature-gates=Unknown=true --unknown", []),
+        ("kubelet", "--enable-admission-plugins=PodTopologyLabels", []),
+    ],
+)
+def test_settings_of_node_components_are_checked(
+    name: str, flags: str, expected: list[str]
+) -> None:
+    use = HostUse(
+        host="a", flags=tuple(FlagUse(component=name, flag=f, path="f") for f in flags.split())
+    )
+    assert [
+        found for found, _ in new_settings(ComponentUpgrade(use, name, "1.30", DATA))
+    ] == expected
+
+
+def test_add_on_that_supports_both_versions_is_not_reported() -> None:
+    container = Container(name="a", image="registry.k8s.io/kube-proxy:v1.33.4")
+    proxy = WorkloadFact(kind="DaemonSet", namespace="n", name="a", containers=(container,))
+    versions = Version(1, 34, 3), Version(1, 33, 4)
+    facts = InventoryFacts(workloads=(proxy,))
+    assert list(add_on_findings(facts, load_addon_table(()), *versions, ())) == []
+
+
+def test_objects_in_a_storage_version_that_the_old_version_lacks_block_the_rollback() -> None:
+    flags = ["--runtime-config=resource.k8s.io/v1beta1"]
+    flags += ["--feature-gates=DynamicResourceAllocation=true"]
+    stored = UnreadableObjects(
+        api_version="resource.k8s.io/v1",
+        kind="DeviceClass",
+        resource="deviceclasses",
+        count=1,
+        examples=("a",),
+    )
+
+    class Stored(FixedObjects):
+        async def storage_versions(self, resources: Any) -> Any:
+            return [stored for each in resources if stored.api_version in each.versions]
+
+    def codes(*used: str) -> list[str]:
+        source = Stored([item("resource.k8s.io/v1beta1", "DeviceClass")])
+        objects = ObjectCheck(Downgrade(DATA, "1.34", "1.33", used))
+        return [found.code for found in asyncio.run(check_objects(source, objects))]
+
+    assert codes(*flags) == ["PAWL-B001"]
+    assert "PAWL-B001" not in codes()
+
+
+def test_fields_with_a_default_are_known() -> None:
+    defaulted = Downgrade(DATA, "1.29", "1.28").defaulted_fields
+    assert "podReplacementPolicy" in defaulted
+    assert "restartPolicy" not in defaulted

@@ -130,3 +130,42 @@ def test_local_load_balancer_is_not_a_local_api_server(port: int, is_local: bool
     own = {h.name: h.address for h in state.hosts}["cp-1"]
     state = edits.host(state, "cp-1", api_server_urls={"kubelet": f"https://{own}:{port}"})
     assert skew.uses_local_api_server("cp-1", "kubelet", state) is is_local
+
+
+def test_only_api_server_is_the_local_one_of_its_controllers_but_not_of_other_hosts() -> None:
+    assert skew.dependent_controllers("cp-1", cluster()) == []
+    assert len(skew.dependent_controllers("cp-1", cluster(control_planes=1))) == 2
+    assert not skew.uses_local_api_server("worker-1", "kubelet", cluster())
+    assert not skew.uses_local_api_server("cp-1", "kubelet", replace(cluster(), hosts=()))
+
+
+@pytest.mark.parametrize(
+    ("proxy", "kubelet", "fine"),
+    [
+        ("1.33.0", "1.36.0", True),
+        ("1.32.0", "1.36.0", False),
+        ("1.27.0", "1.24.0", False),
+        ("0.36.0", "1.36.0", False),
+    ],
+)
+def test_kube_proxy_is_compared_with_its_kubelet(proxy: str, kubelet: str, fine: bool) -> None:
+    found = skew.skew_violations(with_node(cluster(), kubelet, proxy))
+    assert any("away from its kubelet" in each for each in found) is not fine
+
+
+def test_unknown_versions_are_skipped_and_equal_violations_can_be_grouped() -> None:
+    state = with_node(cluster(), "1.37.0")
+    assert len(skew.skew_violations(state)) == 3
+    assert len(skew.skew_violations(state, grouped=True)) == 1
+    assert skew.skew_violations(replace(state, api_servers=())) == ()
+    assert skew.skew_violations(edits.node(cluster(), "worker-1", kubelet=None)) == ()
+
+
+@pytest.mark.parametrize(
+    ("kubelet", "expected"), [("1.36.0", []), ("1.37.0", ["worker-1"]), ("1.38.0", []), ("", [])]
+)
+def test_kubelet_between_the_emulated_version_and_the_binary_is_recognized(
+    kubelet: str, expected: list[str]
+) -> None:
+    state = with_api(("1.37.0", "1.36"), ("1.38.0", ""))
+    assert skew.nodes_ahead_of_emulation(with_node(state, kubelet)) == expected

@@ -1,0 +1,182 @@
+"""The conditions for stopping an etcd member or an API server."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+from msgspec.structs import replace
+
+from pawl.core.engine.context import Context
+from pawl.core.model.actions import RepairComponent
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import REPAIR_PREFIX
+from pawl.core.steps import control_plane_checks as checks
+from pawl.core.steps.control_plane_checks import API_SERVER as API
+from pawl.simulator.cluster import SimCluster
+from support.sim.harness import virtual
+from support.sim.step_context import (
+    Edit,
+    edit,
+    edited,
+    outcome,
+    perform_as,
+    show,
+    step_context,
+    use,
+)
+
+HOST = "cp-2"
+member, server = partial(edit, edits.member), partial(edit, edits.api_server)
+etcd, api = (partial(edit, edits.installed, HOST, name) for name in ("etcd", API))
+DRAINED = edit(edits.balancer, HOST, admin="drain")
+NO_MEMBERS, NO_BALANCER = edit(replace, members=()), edit(replace, balancer=())
+UNREACHABLE = edit(edits.host, HOST, reachable=False)
+
+
+def unhealthy(*numbers: int, **changes: object) -> Edit:
+    return lambda s: edited(s, *(member(f"cp-{n}", healthy=False, **changes) for n in numbers))
+
+
+def unready(*numbers: int, **changes: object) -> Edit:
+    return lambda s: edited(s, *(server(f"cp-{n}", ready=False, **changes) for n in numbers))
+
+
+def restarted(seconds_ago: float, restarts: int = 1) -> Edit:
+    def change(state: ClusterState) -> ClusterState:
+        state = replace(state, taken_at=1000.0)
+        return etcd(restarts=restarts, since=1000.0 - seconds_ago)(state)
+
+    return change
+
+
+def stacked(size: int) -> SimCluster:
+    return SimCluster(etcd=size, control_planes=size, workers=1, stacked=True, elections=None)
+
+
+async def check(ctx: Context, *components: str, has_failed: bool = False) -> str:
+    (condition,) = checks.stop_conditions(ctx, HOST, components, has_failed=has_failed)
+    return outcome(await condition())
+
+
+@pytest.mark.parametrize(
+    ("size", "components", "changes", "expected"),
+    [
+        (3, ["etcd"], [], "holds"),
+        (3, ["etcd"], [unready(1)], "holds"),
+        (3, ["etcd"], [NO_MEMBERS], "unknown"),
+        (3, ["etcd"], [unhealthy(3)], "retry"),
+        (3, ["etcd"], [member("cp-1", raft_index=10**6, applied_index=10**6)], "retry"),
+        (3, ["etcd"], [unhealthy(2)], "holds"),
+        (3, ["etcd"], [unhealthy(2, 3)], "unknown"),
+        (3, ["etcd"], [unhealthy(1, 2, 3)], "holds"),
+        (2, ["etcd"], [unhealthy(2)], "holds"),
+        (3, ["etcd"], [unhealthy(2, 3), etcd(state="failed")], "holds"),
+        (3, ["etcd", API], [unhealthy(2, 3), etcd(state="failed"), DRAINED], "unknown"),
+        (3, ["etcd", API], [DRAINED], "holds"),
+        (3, ["etcd", API], [], "retry"),
+        (3, [API], [], "retry"),
+        (2, [API], [], "retry"),
+        (3, [API], [DRAINED, unhealthy(3)], "holds"),
+        (3, [API], [unready(2)], "holds"),
+        (3, [API], [DRAINED, unready(3)], "retry"),
+        (3, [API], [DRAINED, edit(edits.balancer, "cp-3", check="down")], "retry"),
+        (3, [API], [unready(1, 2, 3), api(state="failed")], "holds"),
+        (3, [API], [edit(replace, api_servers=())], "unknown"),
+        (2, [API], [NO_BALANCER], "unknown"),
+    ],
+)
+@virtual
+async def test_component_stops_only_if_the_cluster_can_spare_it(
+    size: int, components: list[str], changes: list[Edit], expected: str
+) -> None:
+    async with step_context(stacked(size)) as ctx:
+        show(ctx, edited(ctx.state, *changes))
+        assert await check(ctx, *components) == expected
+
+
+@virtual
+async def test_only_api_server_and_unbalanced_ones_need_no_drain() -> None:
+    async with step_context(stacked(3)) as ctx:
+        state = ctx.state
+        alone = replace(state, api_servers=state.api_servers[1:2])
+        for each in (alone, NO_BALANCER(alone)):
+            show(ctx, each)
+            assert await check(ctx, API) == "holds"
+        use(ctx, balancer=None)
+        show(ctx, NO_BALANCER(state))
+        assert await check(ctx, API) == "holds"
+        assert checks.stop_conditions(ctx, HOST, ["kubelet"]) == []
+
+
+@virtual
+async def test_crash_counts_only_if_a_new_read_of_the_host_confirms_it() -> None:
+    async with step_context(stacked(3)) as ctx:
+        recovered = unready(1, 3)(ctx.state)
+        crashing = edited(recovered, unready(2), api(state="failed"))
+        show(ctx, crashing, crashing, recovered)
+        assert await checks.are_crashing(ctx, HOST, [API])
+        show(ctx, crashing, recovered)
+        assert await check(ctx, API) == "retry"
+
+
+@virtual
+async def test_drain_needs_all_other_api_servers() -> None:
+    async with step_context(stacked(3)) as ctx:
+        assert outcome(await checks.can_drain(ctx, HOST)) == "holds"
+        healthy = ctx.state
+        show(ctx, unready(3)(healthy))
+        ctx.state = healthy
+        assert outcome(await checks.can_drain(ctx, HOST)) == "retry"
+
+
+@pytest.mark.parametrize(
+    ("size", "component", "changes", "expected"),
+    [
+        (3, "etcd", [], "holds"),
+        (3, "etcd", [unready(1, 3)], "holds"),
+        (3, "etcd", [unhealthy(3)], "retry"),
+        (2, "etcd", [NO_MEMBERS], "holds"),
+        (3, "etcd", [unhealthy(2)], "holds"),
+        (3, "etcd", [unhealthy(2, 3)], "unknown"),
+        (3, "etcd", [unhealthy(2, 3), etcd(state="down")], "holds"),
+        (3, "etcd", [unhealthy(2, 3), etcd(state="down"), UNREACHABLE], "unknown"),
+        (3, "etcd", [unhealthy(1, 2, 3)], "holds"),
+        (3, "etcd", [unhealthy(1, 2, 3, version=None)], "unknown"),
+        (3, "etcd", [NO_MEMBERS], "unknown"),
+        (3, "etcd", [NO_MEMBERS, restarted(59)], "holds"),
+        (3, "etcd", [NO_MEMBERS, restarted(60)], "unknown"),
+        (3, "etcd", [NO_MEMBERS, restarted(1, restarts=0)], "unknown"),
+        (3, API, [unhealthy(3)], "holds"),
+        (3, API, [unready(1)], "holds"),
+        (3, API, [unready(1, 3)], "retry"),
+        (2, API, [unready(1)], "retry"),
+        (3, API, [lambda s: replace(s, api_servers=s.api_servers[1:2])], "holds"),
+        (3, API, [edit(replace, api_servers=())], "unknown"),
+        (3, API, [unready(1, 2, 3)], "holds"),
+        (3, API, [unready(1, 2, 3, version=None)], "unknown"),
+        (3, API, [unready(1, 2, 3, version=None), api(state="starting")], "holds"),
+    ],
+)
+@virtual
+async def test_failed_component_stops_unless_it_may_have_become_essential(
+    size: int, component: str, changes: list[Edit], expected: str
+) -> None:
+    async with step_context(stacked(size)) as ctx:
+        show(ctx, edited(ctx.state, *changes))
+        assert await check(ctx, component, has_failed=True) == expected
+
+
+@pytest.mark.parametrize(("is_repair", "expected"), [(True, "holds"), (False, "unknown")])
+@virtual
+async def test_repair_accepts_the_load_balancer_as_evidence(is_repair: bool, expected: str) -> None:
+    action = RepairComponent(host=HOST, component=API, source="1.36.1", target="1.36.0")
+    async with step_context(stacked(3)) as ctx:
+        ctx.step = replace(ctx.step, id=f"{REPAIR_PREFIX}a")
+        perform_as(ctx, action, is_last=is_repair)
+        silent = unready(1, 2, 3, version=None)(ctx.state)
+        show(ctx, silent)
+        assert await check(ctx, API) == "unknown"
+        show(ctx, edits.balancer(silent, HOST, check="down"))
+        assert await check(ctx, API) == expected

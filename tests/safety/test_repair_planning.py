@@ -1,0 +1,276 @@
+"""Which components and machines a repair changes, and to which version."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+from msgspec.structs import replace
+
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.groups import GroupProgress, GroupRole, Machine, Replacement
+from pawl.core.model.plan import Target
+from pawl.core.model.upgrade_record import PreviousVersions, TemplateChange
+from pawl.core.planning import repair
+from pawl.core.planning.draft import Draft
+from pawl.core.preflight.down_components import API_SERVER as API
+from pawl.simulator.cluster import SimCluster
+from support.cluster_states import TAKEN_AT, cluster, config
+from support.sim.groups import grouped
+from support.sim.harness import build_plan, virtual
+from support.sim.step_context import Edit, edit, edited
+
+SCHEDULER = "kube-scheduler"
+STATE = cluster(stacked=True, control_plane_nodes=True, kubernetes="1.36.2", etcd="3.6.14")
+BACK = Target(kubernetes="1.36.1", etcd="3.6.13", previous=PreviousVersions())
+FORWARD = Target(kubernetes="1.36.3")
+installed = partial(edit, edits.installed, "cp-1")
+
+
+def crash(component: str, *numbers: int) -> Edit:
+    """Make a component crash on these hosts, by default on cp-1."""
+
+    def change(state: ClusterState) -> ClusterState:
+        for host in (f"cp-{n}" for n in numbers or (1,)):
+            if component == "etcd":
+                state = edits.member(state, host, healthy=False)
+            elif component == API:
+                state = edits.api_server(state, host, ready=False)
+            state = edits.controller(state, component, host, healthy=False)
+            state = edits.installed(state, host, component, state="starting", restarts=2)
+        return state
+
+    return change
+
+
+LOCAL_ETCD = installed(API, flags=("--etcd-servers=https://127.0.0.1:2379",))
+STOPPED = edit(edits.api_server_down, "cp-2")
+FLOOR = edit(edits.api_server, "cp-2", min_compatibility_version="1.36")
+API_BACK, ETCD_BACK = f"cp-1 {API} 1.36.1", "cp-1 etcd 3.6.13"
+
+
+@pytest.mark.parametrize(
+    ("target", "changes", "expected"),
+    [
+        (BACK, [], []),
+        (BACK, [crash(API)], [API_BACK]),
+        (BACK, [crash(API), installed(API, selected_version="")], []),
+        (BACK, [crash(API), installed(API, pod=True)], [API_BACK]),
+        (BACK, [crash(API), installed("kubelet", state="down")], [API_BACK]),
+        (BACK, [crash(API), installed(API, pod=True), installed("kubelet", state="down")], []),
+        (BACK, [STOPPED], []),
+        (BACK, [crash(API), STOPPED], [API_BACK, f"cp-2 {API} 1.36.1"]),
+        (BACK, [crash("etcd"), crash(API), LOCAL_ETCD], [ETCD_BACK, f"cp-1 {API} 1.36.2"]),
+        (replace(BACK, etcd=""), [crash("etcd"), crash(API), LOCAL_ETCD], []),
+        (replace(BACK, kubernetes=""), [crash("etcd"), crash(API)], [ETCD_BACK]),
+        (replace(BACK, kubernetes=""), [crash("etcd"), STOPPED], [ETCD_BACK, f"cp-2 {API} 1.36.2"]),
+        (BACK, [crash(API, 1, 2, 3), crash(SCHEDULER, 3), installed(API, state="failed")],
+         [API_BACK, f"cp-2 {API} 1.36.1", f"cp-3 {API} 1.36.1", f"cp-3 {SCHEDULER} 1.36.1"]),
+        (replace(BACK, only=("nodes",)), [crash(API), crash("etcd", 2)], []),
+        (replace(BACK, only=("controllers",)), [crash(API)], []),
+        (replace(BACK, only=("controllers",)), [crash(SCHEDULER)], [f"cp-1 {SCHEDULER} 1.36.1"]),
+        (replace(BACK, emulate=True), [crash(API)], []),
+        (replace(BACK, emulate=True), [crash(SCHEDULER)], [f"cp-1 {SCHEDULER} 1.36.1"]),
+        (replace(BACK, kubernetes="1.36.3"), [crash(API)], []),
+        (replace(BACK, kubernetes="1.35.0"), [crash(API)], [f"cp-1 {API} 1.35.0"]),
+        (replace(BACK, kubernetes="1.35.0"), [crash(API), FLOOR], []),
+        (replace(BACK, etcd="3.5.33"), [crash("etcd")], []),
+        (replace(BACK, etcd="3.5.33"), [crash("etcd"), edit(replace, members=())], []),
+        (FORWARD, [crash(API)], [f"cp-1 {API} 1.36.3"]),
+        (FORWARD, [crash(API), installed(API, restarts=1)], []),
+        (replace(FORWARD, kubernetes="1.37.0"), [crash(API)], []),
+        (replace(FORWARD, kubernetes="1.36.1"), [crash(API)], []),
+    ],
+)  # fmt: skip
+def test_repair_changes_only_what_is_down_and_can_start(
+    target: Target, changes: list[Edit], expected: list[str]
+) -> None:
+    found = repair.find_repairs(edited(STATE, *changes), target)
+    assert [f"{it.host} {it.component} {it.target}" for it in found] == expected
+
+
+@pytest.mark.parametrize(("release", "emulates"), [("1.36.1", "1.35"), ("1.35.0", "")])
+def test_repair_does_not_finalize_an_upgrade(release: str, emulates: str) -> None:
+    state = edits.emulation(crash(API)(STATE), "cp-1", API, "1.35")
+    (action,) = repair.find_repairs(state, replace(BACK, kubernetes=release))
+    assert action.emulate == emulates
+
+
+def cluster_version(version: str | None) -> Edit:
+    return lambda s: replace(
+        s, members=tuple(replace(m, cluster_version=version) for m in s.members)
+    )
+
+
+UNKNOWN, OLD_PEER = cluster_version(None), installed("etcd", running_version="3.5.33")
+
+
+@pytest.mark.parametrize(
+    ("target", "changes", "reason"),
+    [
+        ("3.6.1", [UNKNOWN], None),
+        ("3.5.33", [cluster_version("3.5.0")], None),
+        ("3.5.33", [edit(edits.member, "cp-2", cluster_version="3.5.0")], "already 3.6"),
+        ("3.5.33", [UNKNOWN], "is unknown"),
+        ("3.5.33", [UNKNOWN, OLD_PEER, installed("etcd", since=TAKEN_AT - 60)], None),
+        ("3.5.33", [UNKNOWN, OLD_PEER, installed("etcd", since=TAKEN_AT - 59)], "is unknown"),
+        ("3.5.33", [UNKNOWN, OLD_PEER, installed("etcd", state="starting")], "is unknown"),
+    ],
+)
+def test_older_etcd_starts_only_on_data_that_it_can_read(
+    target: str, changes: list[Edit], reason: str | None
+) -> None:
+    found = repair.etcd_data_blocker(edited(STATE, *changes), "3.6.14", target)
+    assert found is None if reason is None else reason in str(found)
+
+
+REBOOTED = [
+    edit(edits.node, "cp-1", ready=False),
+    installed("kubelet", state="starting", restarts=2),
+    installed(API, pod=True, state="down"),
+]
+
+
+@pytest.mark.parametrize(
+    ("target", "changes", "is_repaired"),
+    [
+        (BACK, [], True),
+        (replace(BACK, kubernetes="1.35.0"), [], True),
+        (replace(BACK, kubernetes="1.34.0"), [], False),
+        (replace(BACK, kubernetes="1.36.2"), [], False),
+        (replace(BACK, kubernetes=""), [], False),
+        (Target(kubernetes="1.36.1"), [], False),
+        (replace(BACK, only=("control-plane",)), [], False),
+        (replace(BACK, nodes=("cp-2",)), [], False),
+        (BACK, [edit(replace, nodes=())], False),
+        (BACK, [installed("kubelet", selected_version="")], False),
+        (BACK, [edit(edits.node, "cp-1", ready=True)], False),
+        (BACK, [installed(API, state="up")], False),
+    ],
+)
+def test_kubelet_is_reverted_without_a_drain_only_if_its_static_pods_need_it(
+    target: Target, changes: list[Edit], is_repaired: bool
+) -> None:
+    state = edited(STATE, *REBOOTED, *changes)
+    draft = Draft(state, target, config(state), {})
+    repair.add_kubelet_repairs(draft, repair.find_kubelet_repairs(state, target))
+    steps = ["repair/stage/kubelet/cp-1", "repair/kubelet/cp-1"]
+    assert [step.id for step in draft.steps] == (steps if is_repaired else [])
+
+
+def broken(role: GroupRole, *numbers: int) -> Edit:
+    def change(state: ClusterState) -> ClusterState:
+        for n in numbers:
+            if role == "etcd":
+                state = edits.etcd_down(state, f"etcd-{n}")
+                state = edits.member(state, f"etcd-{n}", endpoint="closed")
+            else:
+                state = edits.api_server(state, f"cp-{n}", ready=False, version=None)
+                state = edits.balancer(state, f"cp-{n}", check="down")
+        return state
+
+    return change
+
+
+NO_API = broken("control-plane", 1, 2, 3)
+UNHEALTHY = edit(edits.controller, SCHEDULER, "cp-2", healthy=False)
+OUTDATED = edit(edits.machines, "control-plane", ["cp-3"], outdated=True)
+UNCONFIRMED = edit(edits.balancer, "cp-3", check="unknown")
+ETCD_UPGRADE = TemplateChange(previous="3.5.33", installed="3.6.14")
+RECORDED = replace(BACK, previous=PreviousVersions(templates={"etcd": ETCD_UPGRADE}))
+REPLACING = GroupProgress(
+    group="control-plane",
+    known=("cp-1", "cp-2", "cp-3"),
+    replacements=(Replacement(step="a", machine=Machine(id="cp-1", name="cp-1")),),
+)
+
+
+def in_groups() -> SimCluster:
+    return grouped(kubernetes="1.36.2", etcd_version="3.6.14", elections=None)
+
+
+@pytest.mark.parametrize(
+    ("target", "changes", "expected"),
+    [
+        (BACK, [], []),
+        (BACK, [broken("control-plane", 1, 2)], ["cp-1", "cp-2"]),
+        (BACK, [UNHEALTHY], ["cp-2"]),
+        (replace(BACK, kubernetes="1.36.2"), [UNHEALTHY], []),
+        (replace(BACK, kubernetes="1.36.2"), [broken("control-plane", 1)], []),
+        (replace(BACK, kubernetes="1.36.2"), [broken("control-plane", 3), OUTDATED], ["cp-3"]),
+        (replace(BACK, kubernetes="1.34.0"), [UNHEALTHY], []),
+        (replace(BACK, kubernetes=""), [UNHEALTHY], []),
+        (replace(BACK, emulate=True), [UNHEALTHY], []),
+        (replace(BACK, only=("nodes",)), [UNHEALTHY], []),
+        (Target(kubernetes="1.36.1"), [UNHEALTHY], []),
+        (BACK, [UNHEALTHY, edit(replace, progress=(REPLACING,))], []),
+        (BACK, [NO_API], ["cp-1"]),
+        (BACK, [NO_API, OUTDATED], ["cp-3"]),
+        (BACK, [NO_API, UNCONFIRMED], []),
+        (BACK, [broken("etcd", 2)], ["etcd-2"]),
+        (BACK, [broken("etcd", 2), NO_API], ["cp-1"]),
+        (BACK, [broken("etcd", 2, 3), NO_API], ["etcd-2"]),
+        (replace(BACK, etcd="3.6.14"), [broken("etcd", 2)], []),
+        (replace(BACK, etcd="3.5.33"), [broken("etcd", 2)], []),
+        (replace(BACK, etcd="3.5.33"), [broken("etcd", 2, 3), NO_API, UNKNOWN], []),
+        (replace(RECORDED, etcd="3.6.13"), [broken("etcd", 1, 2, 3), NO_API], ["etcd-1", "etcd-2"]),
+        (replace(RECORDED, etcd="3.5.33"), [broken("etcd", 1, 2, 3), NO_API], []),
+        (replace(BACK, etcd="3.5.33"), [broken("etcd", 2), cluster_version("3.5.0")], ["etcd-2"]),
+    ],
+)
+@virtual
+async def test_repair_replaces_the_broken_machines_or_the_fewest_that_restore_the_api(
+    target: Target, changes: list[Edit], expected: list[str]
+) -> None:
+    simulated = in_groups()
+    draft = Draft(edited(simulated.state(), *changes), target, simulated.config, {})
+    repair.add_machine_repairs(draft)
+    assert [s.action.host for s in draft.steps if s.id.startswith("repair/")] == expected
+
+
+@pytest.mark.parametrize(
+    ("changes", "advice"),
+    [
+        ([], None),
+        ([UNHEALTHY], f"{SCHEDULER} on cp-2 is not healthy."),
+        ([NO_API], "All API servers are down."),
+        ([NO_API, UNCONFIRMED], None),
+    ],
+)
+@virtual
+async def test_advice_names_a_rollback_that_would_repair_a_group(
+    changes: list[Edit], advice: str | None
+) -> None:
+    before = grouped(kubernetes="1.36.1", etcd_version="3.6.14")
+    plan, state = build_plan(before, FORWARD), edited(in_groups().state(), *changes)
+    command = " To repair it with the previous version:\n    pawl rollback"
+    assert repair.repair_advice(plan, "r", state) == (advice and f"{advice}{command} r --yes")
+    rollback = replace(plan, target=replace(BACK, etcd=""))
+    expected = advice and f"{advice}{command} --to 1.36.1 --yes"
+    assert repair.repair_advice(rollback, "r", state) == expected
+    assert repair.repair_advice(plan, "r", UNHEALTHY(before.state())) is None
+
+
+@virtual
+async def test_advice_needs_a_crash_loop_that_the_previous_version_would_end() -> None:
+    plan = build_plan(SimCluster(kubernetes="1.36.1", etcd_version="3.6.14"), FORWARD)
+    assert "pawl rollback r" in str(repair.repair_advice(plan, "r", crash(API)(STATE)))
+    assert repair.repair_advice(plan, "r", crash("etcd")(STATE)) is None
+    assert repair.repair_advice(plan, "r", UNHEALTHY(STATE)) is None
+    assert repair.can_repair(edited(STATE, *REBOOTED), replace(BACK, only=("etcd",)))
+    assert not repair.can_repair(crash(API)(STATE), replace(BACK, kubernetes=""))
+
+
+@pytest.mark.parametrize(("has_members", "codes"), [(True, ["B022"]), (False, ["G017", "B022"])])
+@virtual
+async def test_deletion_without_the_api_needs_a_waiver_and_the_location_of_etcd(
+    has_members: bool, codes: list[str]
+) -> None:
+    simulated = in_groups()
+    state = NO_API(simulated.state())
+    draft = Draft(state, BACK, simulated.config, {})
+    repair.add_machine_repairs(draft)
+    plan = replace(build_plan(simulated, FORWARD), steps=tuple(draft.steps))
+    found = repair.repair_blockers(state if has_members else replace(state, members=()), plan)
+    assert [each.code.removeprefix("PAWL-") for each in found] == codes

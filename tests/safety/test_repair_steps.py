@@ -1,0 +1,286 @@
+"""The checks with which a repair step notices that the cluster has changed since its plan."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from pawl.core.engine.context import Context, Interrupted
+from pawl.core.model.actions import RepairComponent, RepairMachine
+from pawl.core.model.errors import StepFailed, Temporary
+from pawl.core.model.facts import edits
+from pawl.core.model.facts.cluster import ClusterState, Node
+from pawl.core.model.facts.groups import GroupProblem, GroupRole, Machine
+from pawl.core.model.plan import Target
+from pawl.core.preflight.down_components import API_SERVER as API
+from pawl.core.steps.groups.outage_repair import repair_machine
+from pawl.core.steps.repair import repair_component
+from pawl.simulator.cluster import SimCluster
+from support.sim.groups import grouped
+from support.sim.harness import virtual
+from support.sim.step_context import Edit, edit, edited, perform_as, show, step_context, use
+
+OLD = "1.36.0"
+RESTART = RepairComponent(host="cp-2", component=API, source=OLD, target=OLD)
+
+
+def small(**options: Any) -> SimCluster:
+    return SimCluster(workers=1, elections=None, **options)
+
+
+def starts(cluster: SimCluster) -> list[str]:
+    return [change.target for change in cluster.world.changes if change.verb == "start"]
+
+
+def with_short_timeouts(ctx: Context) -> None:
+    config = ctx.ports.config
+    timeouts = replace(config.policy.timeouts, machine_ready=3, apiserver_ready=10)
+    use(ctx, config=replace(config, policy=replace(config.policy, timeouts=timeouts)))
+
+
+@pytest.mark.parametrize("kubeadm", [False, True])
+@virtual
+async def test_component_that_fails_again_ends_the_repair(kubeadm: bool) -> None:
+    cluster = small(kubeadm=kubeadm)
+    async with step_context(cluster) as ctx:
+        perform_as(ctx, RESTART)
+        with_short_timeouts(ctx)
+        cluster.world.crashing.add((f"{API}@cp-2", OLD))
+        cluster.world.crash_loop(cluster.world.hosts["cp-2"], API)
+        await ctx.sleep(15)
+        with pytest.raises(StepFailed, match="did not become healthy either"):
+            await repair_component(RESTART, ctx)
+    # A kubelet that has never reached the API starts no new static pod until it restarts.
+    again = ["cp-2/kubelet", f"cp-2/{API}"] if kubeadm else []
+    assert starts(cluster) == [f"cp-2/{API}", *again]
+
+
+@virtual
+async def test_unreachable_load_balancer_does_not_stop_a_repair() -> None:
+    cluster = small()
+    async with step_context(cluster) as ctx:
+        perform_as(ctx, RESTART)
+        cluster.world.balancer_up = False
+        assert await repair_component(RESTART, ctx) == f"{API} on cp-2 runs {OLD}."
+    assert starts(cluster) == []
+
+
+@pytest.mark.parametrize(
+    ("has_data", "is_planned", "target", "reason"),
+    [
+        (False, True, "3.6.14", "does not have its etcd data"),
+        (False, False, "3.6.14", "does not have its etcd data"),
+        (True, True, "3.5.33", "cluster version is already 3.6"),
+    ],
+)
+@virtual
+async def test_etcd_is_not_started_without_data_that_it_can_read(
+    has_data: bool, is_planned: bool, target: str, reason: str
+) -> None:
+    cluster = small(etcd_version="3.6.14")
+    action = RepairComponent(host="etcd-2", component="etcd", source="3.6.14", target=target)
+    async with step_context(cluster) as ctx:
+        host = cluster.world.hosts["etcd-2"]
+        cluster.world.crash_loop(host, "etcd")
+        host.disk_has_data = has_data
+        if not is_planned:
+            ctx.plan = replace(ctx.plan, source=replace(ctx.plan.source, disks={}))
+        with pytest.raises(StepFailed, match=reason):
+            await repair_component(action, ctx)
+    assert cluster.world.changes == []
+
+
+def outage(state: ClusterState, role: GroupRole) -> ClusterState:
+    """Return the state with the API down because of the role, whose template has been reverted."""
+    for n in (1, 2, 3):
+        state = edits.api_server(state, f"cp-{n}", ready=False, version=None)
+        state = edits.balancer(state, f"cp-{n}", check="down")
+        if role == "etcd" and n < 3:
+            state = edits.etcd_down(state, f"etcd-{n}")
+            state = edits.member(state, f"etcd-{n}", endpoint="closed")
+    names = [host.name for host in state.hosts]
+    return edits.machines(state, role, names, outdated=True)
+
+
+class Driver:
+    """Lists the group of the latest observation, and records the deletions that pass the gate."""
+
+    def __init__(self, ctx: Context, name: str) -> None:
+        self._ctx, self._name = ctx, name
+        self.deleted: list[str] = []
+        self.before_gate: list[Edit] = []
+        self.afterward: list[Edit] = []
+
+    async def describe(self, *, fresh: bool = False) -> Any:
+        return self._ctx.state.group(self._name)
+
+    async def retire(self, machine: str, _name: str, gate: Any, *, shrink: bool) -> None:
+        assert not shrink
+        show(self._ctx, edited(self._ctx.state, *self.before_gate))
+        await gate()
+        self.deleted.append(machine)
+        show(self._ctx, edited(self._ctx.state, *self.afterward))
+
+
+@asynccontextmanager
+async def repairing(role: GroupRole) -> AsyncIterator[tuple[Context, Driver, RepairMachine]]:
+    cluster = grouped(elections=None, workloads=False, etcd_version="3.6.13")
+    async with step_context(cluster, Target(kubernetes="1.36.1", etcd="3.6.14")) as ctx:
+        group = ctx.state.group(role)
+        assert group is not None
+        old, is_etcd = group.machines[0], role == "etcd"
+        action = RepairMachine(
+            group=role,
+            role=role,
+            source="3.6.13" if is_etcd else OLD,
+            target="3.6.14" if is_etcd else "1.36.1",
+            machine=old.id,
+            host=old.name,
+            disk=old.disk,
+            etcd_cluster=ctx.state.members[0].cluster_id,
+        )
+        driver = Driver(ctx, role)
+        perform_as(ctx, action)
+        with_short_timeouts(ctx)
+        use(ctx, groups={role: driver})
+        show(ctx, outage(ctx.state, role))
+        yield ctx, driver, action
+
+
+def group(role: GroupRole, **changes: object) -> Edit:
+    return lambda s: replace(
+        s, groups=tuple(replace(g, **changes) if g.role == role else g for g in s.groups)
+    )
+
+
+LAUNCHED = edit(edits.machines, "control-plane", ["cp-2"], outdated=False)
+UNCONFIRMED = edit(edits.balancer, "cp-1", check="unknown")
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        (LAUNCHED, "has just launched a machine"),
+        (group("control-plane", size=4), "has just launched a machine"),
+        (UNCONFIRMED, "no longer confirmed to be down"),
+        (edit(edits.api_server, "cp-2", ready=True), "no longer confirmed to be down"),
+        (edit(edits.balancer, "cp-1", admin="drain", check="unknown"), "no longer confirmed"),
+        (edit(edits.installed, "cp-1", "etcd", pod=True), "would lose that member"),
+    ],
+)
+@virtual
+async def test_machine_is_kept_if_the_cluster_changes_before_the_gate(
+    change: Edit, reason: str
+) -> None:
+    async with repairing("control-plane") as (ctx, driver, action):
+        driver.before_gate = [change]
+        with pytest.raises(StepFailed, match=reason):
+            await repair_machine(action, ctx)
+        assert driver.deleted == []
+
+
+@virtual
+async def test_etcd_machine_is_kept_if_its_successor_could_not_read_the_data() -> None:
+    async with repairing("etcd") as (ctx, driver, action):
+        with pytest.raises(StepFailed, match="cluster version is already"):
+            await repair_machine(replace(action, target="3.5.33"), ctx)
+        assert driver.deleted == []
+
+
+@pytest.mark.parametrize(
+    ("afterward", "reason"),
+    [
+        ([], "no machine with 1.36.1 works .* replace any failed machine yourself"),
+        ([edit(replace, groups=())], "no machine with 1.36.1 works"),
+        ([LAUNCHED, edit(edits.api_server, "cp-2", version=OLD)], "cp-2 runs 1.36.0, not 1.36.1"),
+        ([edit(edits.member, "etcd-1", cluster_id="other")], "has founded a new cluster"),
+    ],
+)
+@virtual
+async def test_repair_fails_without_a_correct_successor(afterward: list[Edit], reason: str) -> None:
+    async with repairing("control-plane") as (ctx, driver, action):
+        driver.afterward = afterward
+        with pytest.raises(StepFailed, match=reason) as raised:
+            await repair_machine(action, ctx)
+        assert not isinstance(raised.value, Temporary)
+        assert driver.deleted == ["cp-1"]
+
+
+@virtual
+async def test_old_machine_is_no_successor_if_the_template_is_unknown() -> None:
+    unknown = GroupProblem(kind="unknown-template", message="", remedy="")
+    machines = (Machine(id="cp-1", name="cp-1"), Machine(id="cp-2", name="cp-2"))
+    async with repairing("control-plane") as (ctx, driver, action):
+        driver.afterward = [group("control-plane", problems=(unknown,), machines=machines)]
+        with pytest.raises(StepFailed, match="replace any failed machine"):
+            await repair_machine(action, ctx)
+
+
+@pytest.mark.parametrize(
+    ("publishes", "error", "reason"),
+    [(False, Interrupted, "template"), (True, StepFailed, "no machine with 1.36.1 works")],
+)
+@virtual
+async def test_repair_pauses_until_the_operator_changes_a_template(
+    publishes: bool, error: type[Exception], reason: str
+) -> None:
+    async with repairing("control-plane") as (ctx, driver, action):
+        config = ctx.ports.config
+        groups = (g if publishes else replace(g, publish=()) for g in config.groups)
+        use(ctx, config=replace(config, groups=tuple(groups)))
+        perform_as(ctx, action, is_last=True)
+        show(ctx, edits.machines(ctx.state, action.group, ["cp-1", "cp-2", "cp-3"], outdated=False))
+        with pytest.raises(error, match=reason):
+            await repair_machine(action, ctx)
+        assert driver.deleted == []
+
+
+@pytest.mark.parametrize(("admin", "expected"), [("drain", ["cp-2"]), ("ready", []), (None, [])])
+@virtual
+async def test_successor_is_enabled_early_if_only_the_load_balancer_can_reach_it(
+    admin: str | None, expected: list[str]
+) -> None:
+    enabled = set()
+
+    async def enable(name: str, _epoch: int) -> None:
+        enabled.add(name)
+
+    async with repairing("control-plane") as (ctx, _, action):
+        config, balancer = ctx.ports.config, SimpleNamespace(enable=enable)
+        config = replace(config, api=replace(config.api, direct=False))
+        use(ctx, config=config, balancer=balancer if admin else None)
+        perform_as(ctx, action, is_last=True)
+        show(ctx, edits.balancer(LAUNCHED(ctx.state), "cp-2", admin=admin))
+        with pytest.raises(StepFailed, match="replace cp-2 yourself"):
+            await repair_machine(action, ctx)
+    assert sorted(enabled) == expected
+
+
+@virtual
+async def test_node_of_the_deleted_machine_is_removed_once_the_api_is_back() -> None:
+    deleted = []
+
+    async def delete_node(name: str) -> None:
+        deleted.append(name)
+
+    async with repairing("control-plane") as (ctx, driver, action):
+        lost = Node(name="ip-1", instance_id=action.machine, is_lost=True)
+        reused = Node(name=action.machine, host="cp-2", is_lost=True)
+        nodes = (lost, reused, replace(lost, name="ip-3", instance_id="cp-3"))
+        driver.afterward = [LAUNCHED, edit(replace, nodes=nodes)]
+        use(ctx, kube=SimpleNamespace(delete_node=delete_node), balancer=None)
+        assert "cp-2 of group control-plane runs 1.36.1" in await repair_machine(action, ctx)
+    assert deleted == ["ip-1"]
+
+
+@virtual
+async def test_etcd_successor_completes_its_step_before_there_is_a_quorum() -> None:
+    async with repairing("etcd") as (ctx, driver, action):
+        driver.afterward = [edit(edits.machines, "etcd", [action.host], id="new", outdated=False)]
+        assert await repair_machine(action, ctx) == "machine etcd-1 of group etcd runs 3.6.14."
+        assert driver.deleted == [action.machine]
