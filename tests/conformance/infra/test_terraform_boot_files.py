@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -139,6 +140,19 @@ async def test_hashed_names_are_refused_until_the_advice_is_followed(create: Any
     await replace_members(module, NEW)
     assert module.ids("aws_launch_template") == templates
     module.run("plan", "-detailed-exitcode")
+
+
+async def test_instance_that_nothing_configures_is_refused_until_it_has_user_data(
+    create: Any,
+) -> None:
+    instances = CONSTANT_NAMES[CONSTANT_NAMES.index('resource "aws_instance"') :]
+    blank = re.sub(r"  launch_template = .*\n", "", instances).replace(
+        '"ami-1"', "var.etcd_version"
+    )
+    module = create(etcd=f'variable "etcd_version" {{}}\n{blank}')
+    assert "may never join the cluster" in await module.problems("etcd")
+    module.edit("  instance_type ", "  user_data = var.etcd_version\n  instance_type ")
+    assert await module.problems("etcd") == ""
 
 
 async def test_file_without_a_checksum_in_the_user_data_is_refused(create: Any) -> None:

@@ -203,6 +203,31 @@ def test_operator_chooses_between_version_variables() -> None:
     assert [name for name in values if name in unanswered.notes[0]] == ["k8s_version", "kubectl"]
 
 
+AMI = {"ami": {"constant_value": "ami-1"}}
+JOIN = {"address": "terraform_data.join", "provisioners": [{"type": "remote-exec"}]}
+TRIGGER = {"triggers_replace": {"references": ["aws_instance.api"]}}
+
+
+@pytest.mark.parametrize(
+    ("instance", "other", "joins"),
+    [
+        ({"expressions": AMI}, JOIN, False),
+        ({"expressions": AMI}, JOIN | {"expressions": TRIGGER}, True),
+        ({"expressions": AMI, "provisioners": JOIN["provisioners"]}, JOIN, True),
+        ({"expressions": AMI | {"user_data": {"references": ["var.boot"]}}}, JOIN, True),
+        ({"expressions": AMI | {"launch_template": [{}]}}, JOIN, True),
+    ],
+)
+def test_instances_that_nothing_configures_are_not_replaced(
+    instance: dict[str, Any], other: dict[str, Any], joins: bool
+) -> None:
+    """Kubespray's contrib/terraform/aws creates such instances, and Ansible then sets them up."""
+    root = {"resources": [{"address": "aws_instance.api", **instance}, other]}
+    finder = GroupFinder(plan(SERVER | {"terraform_data.join": {}}, root), [NODE], lambda *_: "")
+    with nullcontext() if joins else pytest.raises(Refused, match=r"never join .* in place"):
+        assert [group["name"] for group in finder.groups([])] == ["api"]
+
+
 def test_empty_group_is_found_and_etcd_without_a_disk_is_omitted() -> None:
     states: dict[str, Any] = {
         f"aws_autoscaling_group.{name}": {

@@ -18,7 +18,7 @@ from pawl.core.model.text import single_line
 from pawl.infra.cluster_tags import cluster_of, group_name
 from pawl.infra.terraform import accounting, boot_files, policy
 from pawl.infra.terraform.configuration import block_address
-from pawl.infra.terraform.groups import instance_refresh_problems
+from pawl.infra.terraform.groups import blank_machine_problems, instance_refresh_problems
 from pawl.infra.terraform.machines import declare, with_machines
 from pawl.infra.terraform.plan import Resource, TerraformPlan, texts
 from pawl.infra.terraform.resource_types import BOOT_FILES, LAUNCH_TEMPLATES, MACHINES
@@ -52,6 +52,8 @@ class GroupFinder:
     def __init__(self, plan: TerraformPlan, members: Sequence[Member], choose: Choose) -> None:
         self._plan, self._members, self._choose = plan, members, choose
         self.notes: list[str] = []
+        self._blank: list[str] = []
+        """Why the instances that pawl has omitted may not join the cluster after a replacement."""
 
     def groups(self, asgs: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
         """Return the entries of `groups`, without the settings of the root module.
@@ -60,7 +62,8 @@ class GroupFinder:
             asgs: The entries for the cluster's Auto Scaling groups.
 
         Raises:
-            Refused: The state belongs to another cluster, or a resource has several roles.
+            Refused: The state belongs to another cluster, a resource has several roles, or no
+                new node would join the cluster.
         """
         asgs = [*asgs, *self._empty_groups([entry["asg"] for entry in asgs])]
         entries = [*self._instance_groups(), *map(self._scaling_group, asgs)]
@@ -71,7 +74,8 @@ class GroupFinder:
                 f"{policy.WRONG_STATE_HINT} For other kinds of group, use `pawl init --no-ssh` and "
                 "docs/how-to/group-commands.md."
             )
-            raise Refused([reason])
+            raise Refused(self._blank or [reason])
+        self.notes += self._blank
         for index, entry in enumerate(entries):
             if any(entry["name"] == other["name"] for other in entries[:index]):
                 entry["name"] = f"{entry['name'][:58]}-{index}"
@@ -185,6 +189,8 @@ class GroupFinder:
                 self.notes.append(
                     f"{address} has no separate data disks, so a replacement would lose etcd's data"
                 )
+            elif roles and (problems := blank_machine_problems(self._plan, resources)):
+                self._blank += (f"{problem.message} {problem.remedy}" for problem in problems)
             elif roles:
                 names = block_address(address).split(".")[1::2]
                 name = next((n for n in names[::-1] if n not in ("this", "main")), names[0])

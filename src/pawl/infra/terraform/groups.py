@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from pawl.core.model.facts.groups import GroupProblem, Machine
 from pawl.infra.terraform import allowlist
+from pawl.infra.terraform.configuration import block_address, covers
 from pawl.infra.terraform.machines import attached_disks, digest, unique_id
 from pawl.infra.terraform.plan import DeclaredMachine, Resource, TerraformPlan, marked
 from pawl.infra.terraform.resource_types import LINKS, USER_DATA
@@ -92,6 +93,39 @@ def instance_refresh_problems(plan: TerraformPlan, asg: str) -> list[GroupProble
         )
         for r in plan.scaling_groups([asg])
         if r.change.new_value("instance_refresh")
+    ]
+
+
+def blank_machine_problems(
+    plan: TerraformPlan, resources: Iterable[Resource]
+) -> list[GroupProblem]:
+    """Return a problem for each `aws_instance` block whose new machines nothing configures."""
+    configuration, blank = plan.configuration, set()
+    provisioned = {
+        reference
+        for r in plan.resource_changes
+        if configuration.block(r.address).provisioners
+        for reference in (r.address, *configuration.references(r.address))
+    }
+    for r in (r for r in resources if r.type == "aws_instance"):
+        arguments = configuration.block(r.address).expressions
+        # A dynamic `launch_template` block is only in the values.
+        is_configured = any(
+            name in arguments or r.change.old_value(name)
+            for name in (*USER_DATA, "launch_template")
+        )
+        if arguments and not is_configured and not any(covers(p, r.address) for p in provisioned):
+            blank.add(block_address(r.address))
+    return [
+        GroupProblem(
+            kind="cannot-replace",
+            message=f"{address} has no user data, launch template or provisioner, so a new machine "
+            "may never join the cluster.",
+            remedy="If a tool such as Ansible configures the machines, upgrade them in place: run "
+            "`pawl init` with SSH access. If their image joins by itself, add user data that names "
+            "the version, without applying it.",
+        )
+        for address in sorted(blank)
     ]
 
 

@@ -136,6 +136,8 @@ class RolloutCheck:
             _rejected(blocker, remedy)
             for blocker in (*blockers, *boot_files.broken_references(plan, group))
         ]
+        if not action.is_downgrade:  # The machines that a rollback replaces have joined.
+            problems += groups.blank_machine_problems(plan, plan.launchers(group))
         observed = state.group(group.name)
         if isinstance(driver, TerraformDriver):
             applied += published.changes
