@@ -52,7 +52,7 @@ from support.versions import NEW, OLD
 
 POLICY = PolicyConfig(approvals=(), soak=SoakConfig(node=10.0))
 FIRST_ADDRESS = IPv4Address("198.18.0.1")
-SETUP_SECONDS, PROGRESS_SECONDS = 1800, 30
+SETUP_SECONDS, PROGRESS_SECONDS = 1800, 10
 
 
 class HostReader(SimPort):
@@ -60,7 +60,8 @@ class HostReader(SimPort):
 
     async def read(self, host: HostConfig, known: Host | None = None) -> Host:
         self.reads += 1
-        return observe_host(await self._process.spend(SSH), host.name, 0.0)
+        found = observe_host(await self._process.spend(SSH), host.name, 0.0)
+        return replace(found, audit_log="")  # The API server writes none.
 
 
 @dataclass
