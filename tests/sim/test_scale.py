@@ -9,9 +9,11 @@ import random
 import sys
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import replace as replace_field
 from types import FrameType
 from typing import Any
 
+import anyio
 import pytest
 from msgspec.structs import replace
 
@@ -25,12 +27,17 @@ from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.plan import Plan, Target
+from pawl.core.model.settings.pace import Pace
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.planning import planner
+from pawl.core.ports.kube import ReplicaStatus
+from pawl.core.ports.shared_call import SharedCall
 from pawl.simulator.cluster import SimCluster
+from pawl.simulator.kubernetes.kube import SimKube
+from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.ports import SimObserver, SimWorkloads
 from support.groups import replacing
-from support.sim.clusters import FAST_POLICY, prepare_node_upgrade
+from support.sim.clusters import FAST_POLICY, prepare_node_upgrade, with_deployments
 from support.sim.harness import build_plan, run_plan, virtual
 
 POLICY = replace(FAST_POLICY, limits=LimitConfig(max_unavailable=4, max_surge=4))
@@ -223,3 +230,41 @@ async def test_staging_follows_each_limit_and_progress_names_it() -> None:
         "the ramp-up allows 2 nodes at once",
         "`policy.limits` allows 4 nodes at once",
     }
+
+
+@virtual
+async def test_slow_analysis_of_the_workloads_does_not_run_continuously() -> None:
+    shared, batches = SharedCall[None](rests=True), list[int]()
+
+    async def read(keys: tuple[str, ...]) -> None:
+        batches.append(len(keys))
+        await anyio.sleep(2)
+
+    async with anyio.create_task_group() as group:
+        for node in range(12):
+            group.start_soon(shared.call, read, str(node))
+            await anyio.sleep(1)
+    assert batches == [1, 11]
+
+
+@virtual
+async def test_drain_reads_a_workload_again_only_after_one_of_its_pods_has_changed() -> None:
+    async def reads(others: int) -> int:
+        """Count the reads of a slow workload, while `others` in its namespace finish one by one."""
+        slow = Deployment(namespace="shop", name="slow", replicas=2, starts=14, surges=False)
+        rest = [replace_field(slow, name=f"app-{n}", starts=1 + n) for n in range(others)]
+        cluster = with_deployments(slow, *rest, pace=Pace(max_starts_ratio=1.0), workers=2)
+        target = replace(prepare_node_upgrade(cluster), nodes=("worker-1",))
+        session, counts = cluster.session(), Counter[str]()
+
+        class CountedReads(SimKube):
+            async def replica_status(self, workload: str) -> ReplicaStatus:
+                counts[workload] += 1
+                return await super().replica_status(workload)
+
+        session.kube = CountedReads(session.process)
+        plan = build_plan(cluster, target)
+        assert (await run_plan(cluster, plan, session=session)).outcome == "done"
+        return counts["shop/Deployment/slow"]
+
+    assert 0 < await reads(6) <= await reads(0) + 1

@@ -3,6 +3,7 @@ are idempotent."""
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
@@ -34,6 +35,9 @@ _CONFIG = object_path("kube-system", "ConfigMap", "kubeadm-config")
 CLUSTER_CONFIGURATION_KEY = "ClusterConfiguration"
 """The key in the kubeadm-config ConfigMap that holds the ClusterConfiguration as YAML."""
 CONFLICT_ATTEMPTS = 5
+MAX_CONCURRENT_REPLICA_READS = 16
+"""Keeps the polls of a hundred drains from occupying all connections, which would delay the renewal
+of the Lease. The connection pool's CPU time per request also grows with its size."""
 OVERLAPPING = "This pod has more than one PodDisruptionBudget"
 WEBHOOK_FAILURE = "failed calling webhook"
 _LEASES = "/apis/coordination.k8s.io/v1/leases"
@@ -52,6 +56,7 @@ class ApiKube:
         """Initialize with `longest_wait`, the maximum backoff in seconds for a failed watch."""
         self._client = client
         self._longest_wait = longest_wait
+        self._replica_reads = asyncio.Semaphore(MAX_CONCURRENT_REPLICA_READS)
 
     async def pods_on(self, node: str) -> tuple[Pod, ...]:
         selector = {"fieldSelector": f"spec.nodeName={node}"}
@@ -211,7 +216,8 @@ class ApiKube:
         return [lease.spec.holder for lease in leases if lease.spec.holder]
 
     async def replica_status(self, workload: str) -> ReplicaStatus:
-        return await replica_status(self._client, workload)
+        async with self._replica_reads:
+            return await replica_status(self._client, workload)
 
     async def write_record(self, name: str, data: dict[str, str]) -> None:
         path = object_path("kube-system", "ConfigMap", name)

@@ -77,6 +77,7 @@ class _Move:
     pod: Pod
     ready: int
     gone_at: float | None = None
+    checked_at: float = float("-inf")
 
 
 async def drain(ctx: Context, node: str, order: DrainOrder, *, node_returns: bool) -> None:
@@ -125,7 +126,13 @@ class _Drain:
         self.switchovers = Switchovers(ctx, order.databases)
         self.holds_pod = False
         self.tiers = TierProgress(ctx, order, self._is_moving, node_returns)
-        self.namespaces: set[str] = {key.partition("/")[0] for key in order.databases}
+        self.database_namespaces = {key.partition("/")[0] for key in order.databases}
+        self.workloads: set[str] = set()
+        """The workloads of the pods that this drain moves, and their dependencies."""
+        self.budgets: set[tuple[str, str]] = set()
+        """The namespace and name of each PDB of those pods."""
+        self.changed: set[str] = set()
+        """The workloads that have had a pod event since the last pass of the loop."""
         self.last = (-1, -1, -1)
         self.dependency_load = DependencyLoad(ctx)
         self.changes = DrainChanges(ctx)
@@ -137,14 +144,15 @@ class _Drain:
         with ctx.drains.cache.subscribe(self._is_relevant) as self.subscription:
             while True:
                 self.subscription.clear()
+                changed, self.changed = self.changed, set()
                 ctx.safe_point()
                 await restore_markers(ctx, self.node)
                 on_node = await self.pods.read()
                 pods = [p for p in on_node if not self._stays_on_node(p)]
-                self.namespaces |= {p.namespace for p in pods}
+                self._follow(pods)
                 self.seen_uids |= {p.uid for p in pods}
                 self.subscription.needs_slots = any(p.uid not in self.moves for p in pods)
-                await self._finish_completed_moves({p.uid: p for p in pods})
+                await self._finish_completed_moves({p.uid: p for p in pods}, changed)
                 if not pods and not self.moves:
                     await self.changes.end()
                     self._record_evidence(started_at)
@@ -213,26 +221,38 @@ class _Drain:
 
     # -- waiting -----------------------------------------------------------------------------
 
+    def _follow(self, pods: list[Pod]) -> None:
+        """Make the events of these pods' workloads, dependencies and PDBs wake this drain."""
+        for p in pods:
+            settings = self.order.of(p)
+            self.workloads.update((p.workload, *settings.dependencies))
+            self.budgets.update((p.namespace, name) for name in settings.budgets)
+
     def _is_relevant(self, change: WatchEvent) -> bool:
         """Return whether a watch event should wake this drain.
 
-        Relevant events concern the node, its pods, or the pods and PDBs in the namespaces of those
-        pods. When a PDB allows evictions again, the retry delay of the pods that it blocked is
-        canceled.
+        Relevant events concern the node, the objects of `_follow`, or a database. A namespace can
+        have thousands of other pods. When a PDB allows evictions again, the retry delay of the pods
+        that it blocked is canceled.
         """
         item = getattr(change, "item", None)
         match item:
             case Pod():
-                return item.node == self.node or item.namespace in self.namespaces
+                self.changed.add(item.workload)
+                is_followed = item.node == self.node or item.workload in self.workloads
+                return is_followed or item.namespace in self.database_namespaces
             case WatchedBudget():
                 key = f"{item.namespace}/{item.name}"
                 if item.allowed > 0:
                     for uid, budget in self.blocking_pdbs.items():
                         if budget == key:
                             self.next_try.pop(uid, None)
-                return item.namespace in self.namespaces
+                is_own = (item.namespace, item.name) in self.budgets
+                return is_own or key in self.blocking_pdbs.values()
             case WatchedNode():
                 return item.name == self.node
+            case None:  # A watch has failed or restarted, so any pod may have changed.
+                self.changed |= self.workloads
         return item is None
 
     def _sleep_seconds(self, pods: list[Pod], deadline: float) -> float:
@@ -450,9 +470,12 @@ class _Drain:
         if self.subscription is not None:
             self.subscription.wake_others()
 
-    async def _finish_completed_moves(self, pods: dict[str, Pod]) -> None:
+    async def _finish_completed_moves(self, pods: dict[str, Pod], changed: set[str]) -> None:
         """Mark a pod's move to another node as finished once its workload has the expected number
-        of Ready pods again, or its replacement waits for this node."""
+        of Ready pods again, or its replacement waits for this node.
+
+        While the watches work, a workload that has not `changed` is read only every `RECHECK`.
+        """
         ctx = self.ctx
         for uid, move in list(self.moves.items()):
             pod, workload = pods.get(uid), move.pod.workload
@@ -461,6 +484,10 @@ class _Drain:
             ctx.drains.restarting.discard(uid)
             if pod is None and move.gone_at is None:
                 move.gone_at = ctx.now()
+            is_due = ctx.now() - move.checked_at >= RECHECK or ctx.drains.cache.incomplete_reason
+            if workload not in changed and not is_due:
+                continue
+            move.checked_at = ctx.now()
             status = await ctx.ports.kube.replica_status(workload)
             is_recent = move.gone_at is None or ctx.now() - move.gone_at < RECREATE_SECONDS
             may_return = not status.has_scale and move.pod.owner and is_recent

@@ -60,7 +60,7 @@ class DrainState:
             recovery_seconds=recovery_seconds,
         )
         self.throttle = Throttle(MIN_STARTS)
-        self.planning: SharedCall[tuple[Workloads, DrainPlanner | None]] = SharedCall()
+        self.planning: SharedCall[tuple[Workloads, DrainPlanner | None]] = SharedCall(rests=True)
         """Reads and analyzes the workloads, which takes seconds in a large cluster."""
         self.in_use: Counter[str] = Counter()
         """Maps each PDB that pawl has temporarily changed to the number of drains that
