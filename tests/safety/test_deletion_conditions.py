@@ -19,6 +19,7 @@ from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.facts.groups import Group, GroupProgress, GroupRole, Machine, Replacement
 from pawl.core.model.findings import Subject, finding
+from pawl.core.model.kube.facts import Volume, Workloads
 from pawl.core.model.plan import Target
 from pawl.core.ports.kube import Pod
 from pawl.core.steps.groups import deletion_checks, ownership
@@ -158,6 +159,14 @@ async def test_node_that_registers_late_or_returns_after_its_drain_blocks_the_de
         assert await can_delete(ctx, [NOT_READY]) == "retry"
         ctx.step = replace(ctx.step, action=replace(ctx.step.action, node=""))
         assert await can_delete(ctx, [CORDONED]) == "retry"
+
+
+@virtual
+async def test_worker_with_local_data_is_not_deleted() -> None:
+    volumes = Workloads(volumes=(Volume(name="v", local=True, retained=True),))
+    async with replacing("worker", OLD) as ctx:
+        vars(ctx.ports.workloads)["read_volumes"] = returning(volumes)
+        assert await can_delete(ctx, [CORDONED]) == "pause"
 
 
 @pytest.mark.parametrize(("is_listed", "expected"), [(True, "holds"), (False, "unknown")])

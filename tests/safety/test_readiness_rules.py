@@ -6,13 +6,14 @@ import asyncio
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from pawl.app.check.release_data import load_addon_table
 from pawl.check.adapters.rollback import check_objects
 from pawl.check.inventory.facts import Container, InventoryFacts, Release, WorkloadFact
 from pawl.check.rollback.components import add_on_findings, new_settings
 from pawl.check.rollback.objects import ObjectCheck
-from pawl.check.rollback.versions import Downgrade
+from pawl.check.rollback.versions import Downgrade, is_newer, runtime_config
 from pawl.check.scan.facts import UnreadableObjects
 from pawl.core.model.facts.host_config import Document, FlagUse, HostUse
 from pawl.core.model.version import Version
@@ -166,6 +167,7 @@ def test_add_on_that_needs_the_new_version_is_reported_unless_the_plan_reverts_i
     [
         ("kube-proxy", "--proxy-mode=nftables", ["the nftables mode"]),
         ("kube-proxy", "--proxy-mode=nftables --feature-gates=NFTablesProxyMode=true", []),
+        ("kube-proxy", "--proxy-mode=nftables --feature-gates=Other=true", ["the nftables mode"]),
         ("kube-proxy", "--proxy-mode=ipvs --feature-gates=Unknown=true --unknown", []),
         ("kubelet", "--enable-admission-plugins=PodTopologyLabels", []),
     ],
@@ -217,3 +219,33 @@ def test_fields_with_a_default_are_known() -> None:
     defaulted = Downgrade(DATA, "1.29", "1.28").defaulted_fields
     assert "podReplacementPolicy" in defaulted
     assert "restartPolicy" not in defaulted
+
+
+def test_disabled_api_and_unknown_gate_are_off() -> None:
+    flags = ["--runtime-config=a/v1=false,b/v1=true,c/v1"]
+    assert runtime_config(flags) == {"a/v1": False, "b/v1": True, "c/v1": True}
+    downgrade = Downgrade(DATA, "1.34", "1.33")
+    row = next(row for row in downgrade.lost_fields if downgrade.lost_gate(row))
+    future = next(g.name for g in DATA.by_gate.values() if g.stages[0].minor == "1.34")
+    assert Downgrade(DATA, "1.34", "1.33", [f"--feature-gates={future}=true"]).lost_gate(
+        replace(row, gates=(future,))
+    )
+
+
+def test_only_current_resources_that_can_lose_something_are_read_in_their_best_version() -> None:
+    downgrade = Downgrade(DATA, "1.34", "1.33")
+    resources = {(r[0].group, r[0].resource): r for r in downgrade.affected_resources()}
+    assert ("", "configmaps") not in resources
+    for api in (api for versions in resources.values() for api in versions):
+        assert api.what == "object"
+        assert not is_newer(api.introduced, "1.34")
+        assert not api.removed or is_newer(api.removed, "1.33")
+    assert resources["resource.k8s.io", "deviceclasses"][0].version == "v1"
+    assert not downgrade.old_serves(DATA.by_api["batch/v1beta1", "CronJob"])
+
+
+@pytest.mark.parametrize(("status", "expected"), [("True", []), ("False", ["B003 resources"])])
+def test_finished_job_is_not_reported(status: str, expected: list[str]) -> None:
+    job = item("batch/v1", "Job", template={"spec": {"resources": LIMITS}})
+    conditions = [{"type": "Complete", "status": status}]
+    assert check(34, job | {"status": {"conditions": conditions}}) == expected

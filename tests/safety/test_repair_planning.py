@@ -44,6 +44,12 @@ def crash(component: str, *numbers: int) -> Edit:
     return change
 
 
+def cluster_version(version: str | None) -> Edit:
+    return lambda s: replace(
+        s, members=tuple(replace(m, cluster_version=version) for m in s.members)
+    )
+
+
 LOCAL_ETCD = installed(API, flags=("--etcd-servers=https://127.0.0.1:2379",))
 STOPPED = edit(edits.api_server_down, "cp-2")
 FLOOR = edit(edits.api_server, "cp-2", min_compatibility_version="1.36")
@@ -59,6 +65,13 @@ API_BACK, ETCD_BACK = f"cp-1 {API} 1.36.1", "cp-1 etcd 3.6.13"
         (BACK, [crash(API), installed(API, pod=True)], [API_BACK]),
         (BACK, [crash(API), installed("kubelet", state="down")], [API_BACK]),
         (BACK, [crash(API), installed(API, pod=True), installed("kubelet", state="down")], []),
+        (BACK, [crash(API, 1, 2), installed(API, selected_version="")], [f"cp-2 {API} 1.36.1"]),
+        (BACK, [crash(API, 1, 2), installed(API, selected_version="1.36.1")],
+         [f"cp-2 {API} 1.36.1"]),
+        (replace(BACK, etcd="3.5.33"), [crash("etcd"), cluster_version("3.5.0")], []),
+        (replace(BACK, etcd="3.5.33"),
+         [crash("etcd"), cluster_version("3.5.0"), edit(edits.member, "cp-1", version=None)],
+         ["cp-1 etcd 3.5.33"]),
         (BACK, [STOPPED], []),
         (BACK, [crash(API), STOPPED], [API_BACK, f"cp-2 {API} 1.36.1"]),
         (BACK, [crash("etcd"), crash(API), LOCAL_ETCD], [ETCD_BACK, f"cp-1 {API} 1.36.2"]),
@@ -95,12 +108,6 @@ def test_repair_does_not_finalize_an_upgrade(release: str, emulates: str) -> Non
     state = edits.emulation(crash(API)(STATE), "cp-1", API, "1.35")
     (action,) = repair.find_repairs(state, replace(BACK, kubernetes=release))
     assert action.emulate == emulates
-
-
-def cluster_version(version: str | None) -> Edit:
-    return lambda s: replace(
-        s, members=tuple(replace(m, cluster_version=version) for m in s.members)
-    )
 
 
 UNKNOWN, OLD_PEER = cluster_version(None), installed("etcd", running_version="3.5.33")

@@ -169,3 +169,18 @@ def test_kubelet_between_the_emulated_version_and_the_binary_is_recognized(
 ) -> None:
     state = with_api(("1.37.0", "1.36"), ("1.38.0", ""))
     assert skew.nodes_ahead_of_emulation(with_node(state, kubelet)) == expected
+
+
+def test_machine_of_a_group_is_compared_only_with_its_own_api_server() -> None:
+    state = with_node(with_api(("1.37.0", ""), ("1.36.0", "")), "1.36.0")
+    state = edits.controller(state, "kube-scheduler", "cp-1", version="1.37.0")
+    assert "newer than the oldest" in "".join(skew.skew_violations(state))
+    assert skew.skew_violations(edits.host(state, "cp-1", group="g")) == ()
+
+
+def test_messages_name_the_violated_rule() -> None:
+    wide = with_controllers(with_api(("1.37.0", ""), ("1.35.0", "")), "1.35.0")
+    assert "older than the newest API server (1.37)" in skew.skew_violations(wide)[1]
+    state = edits.node(cluster(), "worker-1", kubelet=None, kube_proxy="1.37.0")
+    assert skew.skew_violations(state)[0].startswith("kube-proxy of node worker-1 is 1.37, newer")
+    assert skew.nodes_ahead_of_emulation(edits.api_server_down(cluster(), "cp-1")) == []

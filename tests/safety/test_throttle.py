@@ -124,3 +124,19 @@ def test_waiting_for_later_moves_of_the_workload_is_not_a_slow_start(
     for key in "0123":
         throttle.finish(key, 30.0 + startup)
     assert throttle.allowed == allowed
+
+
+@pytest.mark.parametrize(
+    ("expected", "slow", "allowed"), [(4.0, 2, 16), (4.0, 3, 8), (5.0, 8, 16), (0.0, 8, 16)]
+)
+def test_limit_recovers_if_at_most_a_quarter_of_the_pods_start_slowly(
+    expected: float, slow: int, allowed: int
+) -> None:
+    """A start is slow if it takes more than twice a known time."""
+    throttle = Throttle(32)
+    for now in (-20, -10):
+        throttle.slow_down("overload", now)
+    for number in range(8):
+        throttle.begin("a", start(expected=expected))
+        throttle.finish("a", 10.0 if number < slow else 1.0)
+    assert (throttle.allowed, throttle.why) == (allowed, "overload")
