@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
+from pawl.core.model.actions import RepairComponent
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import GroupProgress, GroupRole, Machine, Replacement
@@ -281,3 +282,40 @@ async def test_deletion_without_the_api_needs_a_waiver_and_the_location_of_etcd(
     plan = replace(build_plan(simulated, FORWARD), steps=tuple(draft.steps))
     found = repair.repair_blockers(state if has_members else replace(state, members=()), plan)
     assert [each.code.removeprefix("PAWL-") for each in found] == codes
+
+
+def restart(component: str, source: str, target: str) -> RepairComponent:
+    return RepairComponent(host="cp-1", component=component, source=source, target=target)
+
+
+@pytest.mark.parametrize(
+    ("repairs", "steps", "warnings"),
+    [
+        ([restart(API, "1.36.2", "1.36.2")], [f"repair/{API}/cp-1"], []),
+        (
+            [restart(API, "1.36.2", "1.36.1")],
+            [f"repair/stage/{API}/cp-1", f"repair/{API}/cp-1"],
+            [False],
+        ),
+        (
+            [restart("etcd", "3.6.14", "3.6.14"), restart(API, "1.36.2", "1.35.0")],
+            [
+                "repair/etcd/cp-1",
+                "control-plane/1.35.0/backup",
+                f"repair/stage/{API}/cp-1",
+                f"repair/{API}/cp-1",
+            ],
+            [True],
+        ),
+    ],
+)
+def test_only_an_older_minor_version_needs_a_snapshot_and_a_warning_about_the_nodes(
+    repairs: list[RepairComponent], steps: list[str], warnings: list[bool]
+) -> None:
+    state = crash(API)(STATE)
+    draft = Draft(state, BACK, config(state), {})
+    repair.add_repairs(draft, repairs)
+    assert [step.id for step in draft.steps] == steps
+    found = repair.warnings(state, repairs)
+    assert ["version skew" in each.message for each in found] == warnings
+    assert not any(each.is_blocking for each in found)

@@ -263,8 +263,9 @@ def lowers_served_version(state: ClusterState, repairs: Sequence[Action]) -> boo
             case RepairMachine(role="control-plane"):  # No API server reports its version.
                 return Minor.parse(action.source) > Minor.parse(action.target)
             case RepairComponent(component="kube-apiserver") | ReplaceMachine(role="control-plane"):
-                if rollback_limits.is_finalized(state, Minor.parse(action.target)):
-                    return True
+                if not rollback_limits.is_finalized(state, Minor.parse(action.target)):
+                    continue
+                return True
     return False
 
 
