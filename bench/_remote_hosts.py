@@ -1,7 +1,7 @@
 """Run pawl against a real API server, and against simulated hosts that are in another process.
 
 The hosts therefore keep their state when pawl is killed, and do not count toward its memory. As a
-program, this module plans and runs the upgrade of the cluster in a directory, or resumes it.
+script, this module plans and runs the upgrade of the cluster in a directory, or resumes it.
 """
 
 from __future__ import annotations

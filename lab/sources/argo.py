@@ -30,8 +30,7 @@ def ensure() -> Path:
 
 async def _build(builds: GoModules, draft: Path) -> None:
     go = await builds.toolchain(draft / "work")
-    await go.run("mod", "download", f"{MODULE}@{VERSION}")
-    source = Path((await go.run("list", "-m", "-f", "{{.Dir}}", f"{MODULE}@{VERSION}")).strip())
+    source = await go.download(MODULE, VERSION)
     shutil.copytree(source / "manifests", draft / "manifests")
     # The published module has no signal_linux.go. The file for macOS uses only POSIX calls.
     package = shutil.copytree(source, draft / "work/argo") / "workflow/executor/osspecific"

@@ -126,7 +126,7 @@ def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> C
 
 
 def observe_host(world: World, name: str, clock_offset: float) -> Host:
-    """Return one host as a reader sees it whose clock is `clock_offset` seconds ahead."""
+    """Return the state of one host. pawl's clock is `clock_offset` seconds ahead of the host's."""
     host = world.hosts[name]
     if host.group:
         version = host.current.get("kube-apiserver", "")

@@ -264,7 +264,7 @@ def lowers_served_version(state: ClusterState, repairs: Sequence[Action]) -> boo
                 return Minor.parse(action.source) > Minor.parse(action.target)
             case RepairComponent(component="kube-apiserver") | ReplaceMachine(role="control-plane"):
                 if not rollback_limits.is_finalized(state, Minor.parse(action.target)):
-                    continue
+                    continue  # Python 3.11.2 does not trace this branch if it is implicit.
                 return True
     return False
 

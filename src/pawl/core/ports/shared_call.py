@@ -9,8 +9,8 @@ import anyio
 
 T = TypeVar("T")
 SLOW_READ_SECONDS, REST_RATIO, MAX_REST_SECONDS = 0.5, 5.0, 15.0
-"""A read that takes longer than the first value is followed by a multiple of its duration without
-reads. Otherwise, the analysis of 10,000 pods runs continuously, and delays every other task."""
+"""After a slow read, the next one is delayed by `REST_RATIO` times its duration, up to the maximum.
+Otherwise, the analysis of 10,000 pods runs continuously, and delays every other task."""
 
 
 class _Batch(Generic[T]):

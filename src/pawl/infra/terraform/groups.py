@@ -99,7 +99,7 @@ def instance_refresh_problems(plan: TerraformPlan, asg: str) -> list[GroupProble
 def blank_machine_problems(
     plan: TerraformPlan, resources: Iterable[Resource]
 ) -> list[GroupProblem]:
-    """Return a problem for each `aws_instance` block whose new machines nothing configures."""
+    """Return a problem for each `aws_instance` block that has no boot configuration."""
     configuration, blank = plan.configuration, set()
     provisioned = {
         reference
@@ -122,8 +122,8 @@ def blank_machine_problems(
             message=f"{address} has no user data, launch template or provisioner, so a new machine "
             "may never join the cluster.",
             remedy="If a tool such as Ansible configures the machines, upgrade them in place: run "
-            "`pawl init` with SSH access. If their image joins by itself, add user data that names "
-            "the version, without applying it.",
+            "`pawl init` with SSH access. If new machines join automatically, add user data that "
+            "contains the version, without applying it.",
         )
         for address in sorted(blank)
     ]

@@ -200,7 +200,8 @@ async def remove_leftovers(ctx: Context, control: GroupControl, node: str, backe
         ctx.safe_point()
         return f"node {node} is still running without its group."
 
-    await observe_cluster(ctx, polled_nodes((await control.describe()).role))
+    role = next(g.role for g in ctx.ports.config.groups if g.name == control.name)
+    await observe_cluster(ctx, polled_nodes(role))
     if node:
         if await ctx.poll(blocker, LOST_SECONDS, POLL_SECONDS) and ctx.view().aborted:
             return
