@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Set
 from functools import partial
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -166,6 +169,25 @@ async def test_failed_component_stops_unless_it_may_have_become_essential(
     async with step_context(stacked(size)) as ctx:
         show(ctx, edited(ctx.state, *changes))
         assert await check(ctx, component, has_failed=True) == expected
+
+
+@virtual
+async def test_failed_api_server_is_compared_with_a_new_observation_of_the_others() -> None:
+    async def refresh(state: ClusterState, *_: str, parts: Set[str], **__: object) -> ClusterState:
+        return unready(1, 3)(state) if "api" in parts else state
+
+    async with step_context(stacked(3)) as ctx:
+        use(ctx, observer=SimpleNamespace(refresh=refresh))
+        assert await check(ctx, API, has_failed=True) == "retry"
+
+
+@pytest.mark.parametrize("unknown", [{"members": {}}, {"disks": {}}])
+@virtual
+async def test_size_of_etcd_comes_from_its_members_or_their_disks(unknown: dict[str, Any]) -> None:
+    async with step_context(stacked(3)) as ctx:
+        ctx.plan = replace(ctx.plan, source=replace(ctx.plan.source, **unknown))
+        show(ctx, unhealthy(3)(ctx.state))
+        assert await check(ctx, "etcd", has_failed=True) == "retry"
 
 
 @pytest.mark.parametrize(("is_repair", "expected"), [(True, "holds"), (False, "unknown")])

@@ -162,6 +162,14 @@ async def test_node_that_registers_late_or_returns_after_its_drain_blocks_the_de
 
 
 @virtual
+async def test_cluster_with_one_node_may_have_none_during_its_replacement() -> None:
+    async with replacing("worker", OLD) as ctx:
+        source = ctx.plan.source
+        ctx.plan = replace(ctx.plan, source=replace(source, placement={OLD: source.placement[OLD]}))
+        assert await can_delete(ctx, [NO_NODES]) == "holds"
+
+
+@virtual
 async def test_worker_with_local_data_is_not_deleted() -> None:
     volumes = Workloads(volumes=(Volume(name="v", local=True, retained=True),))
     async with replacing("worker", OLD) as ctx:
@@ -221,8 +229,10 @@ async def test_every_control_plane_group_must_be_readable() -> None:
 async def test_unknown_location_of_etcd_can_be_waived(etcd_access: bool) -> None:
     async with replacing("control-plane", "cp-1") as ctx:
         ctx.state = replace(ctx.state, members=(), etcd_access=etcd_access)
-        waive(ctx, finding("G017", Subject("group", "control-plane"), "may run etcd.", ""))
         action: Any = ctx.step.action
+        # Access to etcd can return, so only its absence makes a waiver the remedy.
+        assert ("PAWL-G017" in str(await deletion_checks.has_no_member(ctx, action))) != etcd_access
+        waive(ctx, finding("G017", Subject("group", "control-plane"), "may run etcd.", ""))
         assert await deletion_checks.has_no_member(ctx, action) == HOLDS
 
 

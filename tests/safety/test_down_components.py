@@ -210,3 +210,8 @@ def test_crash_loop_names_the_root_cause() -> None:
     assert describe(crash(STACKED, API, 2), everywhere=True) is None
     assert SCHEDULER in str(describe(everywhere, everywhere=True))
     assert describe(ALL_SILENT(everywhere)) is None
+
+
+def test_hosts_of_a_controller_exclude_those_of_the_other_controller() -> None:
+    kept = (c for c in STACKED.controllers if c.component != SCHEDULER or c.host == "cp-2")
+    assert down.hosts_of(replace(STACKED, controllers=tuple(kept)), SCHEDULER) == ["cp-2"]

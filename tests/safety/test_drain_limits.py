@@ -206,6 +206,13 @@ def test_nodes_start_within_the_ramp_up_and_the_limit(
     assert rollout.limit == limit
 
 
+def test_node_with_a_higher_limit_does_not_overtake_one_that_waits() -> None:
+    a, b, c = map(node_step, "abc")
+    assert b.slot
+    b = replace(b, slot=replace(b.slot, limit=1))
+    assert progress([a, b, c], "a", "xyz").admit([b, c]) == []
+
+
 def test_node_in_progress_comes_first_and_a_workload_limits_its_nodes() -> None:
     a, b, c = node_step("a", web=1), node_step("b", web=1), node_step("c", web=2)
     other = Step(id="other", phase="nodes", action=a.action)

@@ -208,3 +208,11 @@ async def test_local_volume_without_an_affinity_is_on_the_node_of_its_pod(
         if is_waived:
             waive(ctx, finding("W106", Subject("PersistentVolume", "v"), ".", ""))
         assert outcome(await node_checks.has_no_local_data(ctx, NODE)) == expected
+
+
+@virtual
+async def test_network_volume_does_not_require_a_list_of_all_pods() -> None:
+    volumes = facts.Workloads(volumes=(facts.Volume(name="v"),))
+    async with step_context() as ctx:
+        with_storage(ctx, volumes, pods=Unreachable("timed out"))
+        assert outcome(await node_checks.has_no_local_data(ctx, NODE)) == "holds"

@@ -363,6 +363,18 @@ async def test_different_or_missing_hashes_stop_the_step(
 
 
 @virtual
+async def test_compaction_has_two_seconds_to_reach_every_member() -> None:
+    async with step_context() as ctx:
+        ends_at = ctx.now() + 1.5
+
+        async def read(*_: object, **__: object) -> tuple[Hash, ...]:
+            return hashes(1, 2) if ctx.now() < ends_at else hashes(3, 3)
+
+        use(ctx, etcd=SimpleNamespace(hashes=read))
+        await etcd_health.compare_hashes(ctx)
+
+
+@virtual
 async def test_hashes_may_differ_briefly_or_not_be_cached() -> None:
     async with step_context() as ctx:
         read = returning(hashes(1, 2), hashes(1, 2), hashes(3, 3), hashes(1), (), hashes(1, 2))

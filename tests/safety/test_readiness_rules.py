@@ -160,6 +160,8 @@ def test_add_on_that_needs_the_new_version_is_reported_unless_the_plan_reverts_i
 
     assert blockers() == ["DaemonSet n/a", "Helm release n/1.34"]
     assert blockers("n/DaemonSet/a") == ["Helm release n/1.34"]
+    facts = replace(facts, workloads=(replace(facts.workloads[0], release="n/1.34"),))
+    assert blockers("n/DaemonSet/a") == []
 
 
 @pytest.mark.parametrize(
@@ -219,6 +221,16 @@ def test_fields_with_a_default_are_known() -> None:
     defaulted = Downgrade(DATA, "1.29", "1.28").defaulted_fields
     assert "podReplacementPolicy" in defaulted
     assert "restartPolicy" not in defaulted
+    assert "appArmorProfile" in Downgrade(DATA, "1.30", "1.29").defaulted_fields
+
+
+def test_finding_distinguishes_a_rejected_value_from_an_ignored_field() -> None:
+    def message(new: int, used: Json) -> str:
+        objects = ObjectCheck(Downgrade(DATA, f"1.{new}", f"1.{new - 1}"))
+        return asyncio.run(check_objects(FixedObjects([used]), objects))[0].message
+
+    assert "1.31 rejects" in message(32, workload(containers=[{"env": [{"name": "a:b"}]}]))
+    assert "1.33 can ignore" in message(34, workload(resources=LIMITS))
 
 
 def test_disabled_api_and_unknown_gate_are_off() -> None:

@@ -7,7 +7,8 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
-from pawl.core.model.actions import RepairComponent
+from pawl.core.model.actions import RepairComponent, RepairMachine, StageBinaries
+from pawl.core.model.binaries import Binaries
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import GroupProgress, GroupRole, Machine, Replacement
@@ -73,6 +74,9 @@ API_BACK, ETCD_BACK = f"cp-1 {API} 1.36.1", "cp-1 etcd 3.6.13"
         (replace(BACK, etcd="3.5.33"),
          [crash("etcd"), cluster_version("3.5.0"), edit(edits.member, "cp-1", version=None)],
          ["cp-1 etcd 3.5.33"]),
+        (replace(BACK, etcd="3.5.32"),
+         [crash("etcd"), cluster_version("3.5.0"), installed("etcd", selected_version="3.5.33")],
+         ["cp-1 etcd 3.5.32"]),
         (BACK, [STOPPED], []),
         (BACK, [crash(API), STOPPED], [API_BACK, f"cp-2 {API} 1.36.1"]),
         (BACK, [crash("etcd"), crash(API), LOCAL_ETCD], [ETCD_BACK, f"cp-1 {API} 1.36.2"]),
@@ -167,6 +171,13 @@ def test_kubelet_is_reverted_without_a_drain_only_if_its_static_pods_need_it(
     assert [step.id for step in draft.steps] == (steps if is_repaired else [])
 
 
+def test_host_without_a_node_does_not_prevent_the_repair_of_another_kubelet() -> None:
+    state = edited(STATE, *REBOOTED)
+    state = replace(state, api_servers=state.api_servers[::-1])
+    state = replace(state, nodes=tuple(node for node in state.nodes if node.name != "cp-3"))
+    assert [action.node for action in repair.find_kubelet_repairs(state, BACK)] == ["cp-1"]
+
+
 def broken(role: GroupRole, *numbers: int) -> Edit:
     def change(state: ClusterState) -> ClusterState:
         for n in numbers:
@@ -185,6 +196,7 @@ NO_API = broken("control-plane", 1, 2, 3)
 UNHEALTHY = edit(edits.controller, SCHEDULER, "cp-2", healthy=False)
 OUTDATED = edit(edits.machines, "control-plane", ["cp-3"], outdated=True)
 UNCONFIRMED = edit(edits.balancer, "cp-3", check="unknown")
+OLD_ETCD = edit(edits.member, "etcd-3", version="3.5.33")
 ETCD_UPGRADE = TemplateChange(previous="3.5.33", installed="3.6.14")
 RECORDED = replace(BACK, previous=PreviousVersions(templates={"etcd": ETCD_UPGRADE}))
 REPLACING = GroupProgress(
@@ -225,6 +237,11 @@ def in_groups() -> SimCluster:
         (replace(RECORDED, etcd="3.6.13"), [broken("etcd", 1, 2, 3), NO_API], ["etcd-1", "etcd-2"]),
         (replace(RECORDED, etcd="3.5.33"), [broken("etcd", 1, 2, 3), NO_API], []),
         (replace(BACK, etcd="3.5.33"), [broken("etcd", 2), cluster_version("3.5.0")], ["etcd-2"]),
+        (BACK, [broken("etcd", 2), UNHEALTHY], ["etcd-2", "cp-2"]),
+        (replace(BACK, etcd="3.6.14"), [broken("etcd", 2), UNHEALTHY], ["cp-2"]),
+        (replace(BACK, etcd="3.5.33"), [broken("etcd", 2), UNKNOWN, OLD_ETCD, UNHEALTHY], ["cp-2"]),
+        (replace(BACK, kubernetes="1.36.3"), [UNHEALTHY], []),
+        (replace(RECORDED, etcd="3.6.14"), [broken("etcd", 1, 2, 3), NO_API], []),
     ],
 )
 @virtual
@@ -235,6 +252,18 @@ async def test_repair_replaces_the_broken_machines_or_the_fewest_that_restore_th
     draft = Draft(edited(simulated.state(), *changes), target, simulated.config, {})
     repair.add_machine_repairs(draft)
     assert [s.action.host for s in draft.steps if s.id.startswith("repair/")] == expected
+
+
+@pytest.mark.parametrize(("kubelet", "problems"), [("1.37.0", 0), ("1.38.0", 1)])
+@virtual
+async def test_kubelet_that_only_its_node_reports_limits_the_repair(
+    kubelet: str, problems: int
+) -> None:
+    simulated = in_groups()
+    state = edits.node(UNHEALTHY(simulated.state()), "worker-1", kubelet=kubelet)
+    draft = Draft(state, BACK, simulated.config, {})
+    repair.add_machine_repairs(draft)
+    assert len(draft.problems) == problems
 
 
 @pytest.mark.parametrize(
@@ -258,12 +287,17 @@ async def test_advice_names_a_rollback_that_would_repair_a_group(
     expected = advice and f"{advice}{command} --to 1.36.1 --yes"
     assert repair.repair_advice(rollback, "r", state) == expected
     assert repair.repair_advice(plan, "r", UNHEALTHY(before.state())) is None
+    assert repair.repair_advice(plan, "r", broken("control-plane", 1)(before.state())) is None
+    assert not repair.can_repair(broken("control-plane", 1)(before.state()), BACK)
 
 
 @virtual
 async def test_advice_needs_a_crash_loop_that_the_previous_version_would_end() -> None:
     plan = build_plan(SimCluster(kubernetes="1.36.1", etcd_version="3.6.14"), FORWARD)
     assert "pawl rollback r" in str(repair.repair_advice(plan, "r", crash(API)(STATE)))
+    outage = edited(STATE, NO_API, crash(API, 1, 2, 3))
+    assert "is in a crash loop" in str(repair.repair_advice(plan, "r", outage))
+    assert repair.repair_advice(plan, "r", edited(STATE, *REBOOTED)) is None
     assert repair.repair_advice(plan, "r", crash("etcd")(STATE)) is None
     assert repair.repair_advice(plan, "r", UNHEALTHY(STATE)) is None
     assert repair.can_repair(edited(STATE, *REBOOTED), replace(BACK, only=("etcd",)))
@@ -277,11 +311,14 @@ async def test_deletion_without_the_api_needs_a_waiver_and_the_location_of_etcd(
 ) -> None:
     simulated = in_groups()
     state = NO_API(simulated.state())
+    state = replace(state, groups=tuple(replace(g, identity="arn:1") for g in state.groups))
     draft = Draft(state, BACK, simulated.config, {})
     repair.add_machine_repairs(draft)
     plan = replace(build_plan(simulated, FORWARD), steps=tuple(draft.steps))
     found = repair.repair_blockers(state if has_members else replace(state, members=()), plan)
     assert [each.code.removeprefix("PAWL-") for each in found] == codes
+    assert "from group arn:1 " in found[-1].message
+    assert "from group control-plane " in repair.repair_blockers(STATE, plan)[-1].message
 
 
 def restart(component: str, source: str, target: str) -> RepairComponent:
@@ -316,6 +353,31 @@ def test_only_an_older_minor_version_needs_a_snapshot_and_a_warning_about_the_no
     draft = Draft(state, BACK, config(state), {})
     repair.add_repairs(draft, repairs)
     assert [step.id for step in draft.steps] == steps
+    assert [s.phase == "etcd" for s in draft.steps] == ["/etcd/" in step for step in steps]
     found = repair.warnings(state, repairs)
     assert ["version skew" in each.message for each in found] == warnings
     assert not any(each.is_blocking for each in found)
+
+
+def test_any_repair_that_lowers_the_minor_version_counts() -> None:
+    def replaces(source: str) -> RepairMachine:
+        role: GroupRole = "control-plane"
+        return RepairMachine(
+            group=role, role=role, source=source, target="1.35.0", machine="a", host="cp-1"
+        )
+
+    assert repair.lowers_served_version(STATE, [replaces("1.36.0")])
+    assert not repair.lowers_served_version(STATE, [replaces("1.35.1")])
+    repairs = [restart(API, "1.36.2", version) for version in ("1.36.2", "1.35.0")]
+    assert repair.lowers_served_version(STATE, repairs)
+
+
+def test_staged_binary_is_still_checked_against_the_flags() -> None:
+    files = {API: "0" * 64}
+    state = installed(API, staged={"1.36.1": files})(STATE)
+    action = StageBinaries(host="cp-1", component=API, version="1.36.1")
+    binaries = (Binaries(component=API, version="1.36.1", files=files),)
+    assert action.is_staged(state, binaries)
+    draft = Draft(state, BACK, config(state), {}, binaries=binaries)
+    repair.add_staging(draft, action)
+    assert [step.action for step in draft.steps] == [action]

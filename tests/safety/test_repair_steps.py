@@ -7,23 +7,33 @@ from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from typing import Any
 
+import anyio
 import pytest
 from msgspec.structs import replace
 
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import RepairComponent, RepairMachine
 from pawl.core.model.errors import StepFailed, Temporary
-from pawl.core.model.facts import edits
+from pawl.core.model.facts import edits, flags
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.facts.groups import GroupProblem, GroupRole, Machine
-from pawl.core.model.plan import Target
+from pawl.core.model.plan import REPAIR_PREFIX, Origin, Target
 from pawl.core.preflight.down_components import API_SERVER as API
 from pawl.core.steps.groups.outage_repair import repair_machine
 from pawl.core.steps.repair import repair_component
 from pawl.simulator.cluster import SimCluster
 from support.sim.groups import grouped
 from support.sim.harness import virtual
-from support.sim.step_context import Edit, edit, edited, perform_as, show, step_context, use
+from support.sim.step_context import (
+    Edit,
+    edit,
+    edited,
+    perform_as,
+    returning,
+    show,
+    step_context,
+    use,
+)
 
 OLD = "1.36.0"
 RESTART = RepairComponent(host="cp-2", component=API, source=OLD, target=OLD)
@@ -71,6 +81,74 @@ async def test_unreachable_load_balancer_does_not_stop_a_repair() -> None:
 
 
 @pytest.mark.parametrize(
+    ("state", "by_pawl", "first"),
+    [("down", True, "start"), ("down", False, "stop"), ("starting", True, "stop")],
+)
+@virtual
+async def test_component_is_stopped_first_unless_pawl_has_already_stopped_it(
+    state: str, by_pawl: bool, first: str
+) -> None:
+    cluster = small()
+    async with step_context(cluster) as ctx:
+        perform_as(ctx, RESTART)
+        cluster.world.crash_loop(cluster.world.hosts["cp-2"], API)
+        await ctx.sleep(15)
+        found = edits.installed(await ctx.observe("cp-2"), "cp-2", API, state=state)
+        show(ctx, edits.installed(found, "cp-2", API, stopped_by_pawl=by_pawl))
+        stop, start = (returning(StepFailed(f"cannot {verb}")) for verb in ("stop", "start"))
+        use(ctx, runtime=SimpleNamespace(stop=stop, start=start))
+        with pytest.raises(StepFailed, match=f"cannot {first}"):
+            await repair_component(RESTART, ctx)
+
+
+@virtual
+async def test_api_server_keeps_emulating_and_has_its_own_timeout() -> None:
+    cluster, action = small(), replace(RESTART, emulate="1.35")
+    async with step_context(cluster) as ctx:
+        perform_as(ctx, action)
+        with_short_timeouts(ctx)
+        cluster.world.crash_loop(cluster.world.hosts["cp-2"], API)
+        cluster.world.unready.add("cp-2")
+        await ctx.sleep(15)
+        with pytest.raises(StepFailed, match=" 10 s"):
+            await repair_component(action, ctx)
+        assert flags.emulated_minor(ctx.state.installed("cp-2", API).flags) == "1.35"
+
+
+@virtual
+async def test_etcd_member_that_completes_the_quorum_must_become_healthy() -> None:
+    cluster = small(etcd_version="3.6.14")
+    action = RepairComponent(host="etcd-2", component="etcd", source="3.6.14", target="3.6.14")
+    async with step_context(cluster) as ctx:
+        ctx.step = replace(ctx.step, id=f"{REPAIR_PREFIX}etcd")
+        perform_as(ctx, action, is_last=True)
+        cluster.world.crashing.add(("etcd@etcd-3", "3.6.14"))
+        for name in ("etcd-2", "etcd-3"):
+            cluster.world.crash_loop(cluster.world.hosts[name], "etcd")
+        cluster.world.etcd.stalled.add("etcd-2")
+        await ctx.sleep(120)
+        with pytest.raises(StepFailed, match="did not become healthy either"):
+            await repair_component(action, ctx)
+
+
+@pytest.mark.parametrize("is_last", [False, True])
+@virtual
+async def test_api_server_receives_traffic_and_the_last_step_records_the_rollback(
+    is_last: bool,
+) -> None:
+    cluster = small()
+    async with step_context(cluster) as ctx:
+        perform_as(ctx, RESTART, is_last=is_last)
+        ctx.plan = replace(ctx.plan, origin=Origin(from_minor="1.37"))
+        cluster.world.balancer["cp-2"].admin = "maint"
+        await ctx.observe_all()
+        await repair_component(RESTART, ctx)
+        is_recorded = any(name.endswith("1.37") for name in cluster.world.records)
+    assert cluster.world.balancer["cp-2"].admin == "ready"
+    assert is_recorded is is_last
+
+
+@pytest.mark.parametrize(
     ("has_data", "is_planned", "target", "reason"),
     [
         (False, True, "3.6.14", "does not have its etcd data"),
@@ -112,12 +190,15 @@ class Driver:
 
     def __init__(self, ctx: Context, name: str) -> None:
         self._ctx, self._name = ctx, name
+        self.cached: object = None
+        """An outdated listing, which the driver returns until it is asked for a fresh one."""
         self.deleted: list[str] = []
         self.before_gate: list[Edit] = []
         self.afterward: list[Edit] = []
 
     async def describe(self, *, fresh: bool = False) -> Any:
-        return self._ctx.state.group(self._name)
+        self.cached = None if fresh else self.cached
+        return self.cached or self._ctx.state.group(self._name)
 
     async def retire(self, machine: str, _name: str, gate: Any, *, shrink: bool) -> None:
         assert not shrink
@@ -231,7 +312,8 @@ async def test_repair_pauses_until_the_operator_changes_a_template(
 ) -> None:
     async with repairing("control-plane") as (ctx, driver, action):
         config = ctx.ports.config
-        groups = (g if publishes else replace(g, publish=()) for g in config.groups)
+        manual = () if publishes else (action.group,)
+        groups = (replace(g, publish=()) if g.name in manual else g for g in config.groups)
         use(ctx, config=replace(config, groups=tuple(groups)))
         perform_as(ctx, action, is_last=True)
         show(ctx, edits.machines(ctx.state, action.group, ["cp-1", "cp-2", "cp-3"], outdated=False))
@@ -284,3 +366,64 @@ async def test_etcd_successor_completes_its_step_before_there_is_a_quorum() -> N
         driver.afterward = [edit(edits.machines, "etcd", [action.host], id="new", outdated=False)]
         assert await repair_machine(action, ctx) == "machine etcd-1 of group etcd runs 3.6.14."
         assert driver.deleted == [action.machine]
+
+
+@virtual
+async def test_deletion_that_the_driver_began_is_completed_without_further_evidence() -> None:
+    async with repairing("control-plane") as (ctx, driver, action):
+        driver.cached = ctx.state.group(action.group)
+        show(ctx, UNCONFIRMED(edits.machines(ctx.state, action.group, ["cp-1"], terminating=True)))
+        driver.afterward = [LAUNCHED, edit(edits.api_server, "cp-2", version=OLD)]
+        with pytest.raises(StepFailed, match="cp-2 runs"):
+            await repair_machine(action, ctx)
+        assert driver.deleted == ["cp-1"]
+
+
+@virtual
+async def test_etcd_successor_must_have_the_data_directory_of_the_old_machine() -> None:
+    async with repairing("etcd") as (ctx, driver, action):
+        vars(ctx.ports.hosts)["file_identity"] = returning("1.100", "2.200")
+        vars(driver)["stop"] = returning(True)
+        driver.afterward = [edit(edits.machines, "etcd", [action.host], id="new", outdated=False)]
+        with pytest.raises(StepFailed, match="came back with another data disk"):
+            await repair_machine(action, ctx)
+
+
+@virtual
+async def test_run_can_pause_while_the_last_step_waits_for_the_api() -> None:
+    async with repairing("etcd") as (ctx, driver, action):
+        perform_as(ctx, action, is_last=True)
+        healthy = edit(edits.member, action.host, healthy=True, version=action.target)
+        successor = edit(edits.machines, "etcd", [action.host], id="new", outdated=False)
+        driver.afterward = [successor, healthy]
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(pause_after, ctx, 1.0)
+            with pytest.raises(Interrupted):
+                await repair_machine(action, ctx)
+
+
+async def pause_after(ctx: Context, seconds: float) -> None:
+    await anyio.sleep(seconds)
+    ctx.pause("tested", "the operator")
+
+
+@virtual
+async def test_changes_that_no_host_can_fence_try_to_renew_the_lease() -> None:
+    on_hosts, added = set(), []
+
+    async def check(*, on_host: bool) -> None:
+        on_hosts.add(on_host)
+
+    async def add(name: str, _address: str, _epoch: int) -> None:
+        added.append(name)
+
+    async with repairing("control-plane") as (ctx, driver, action):
+        config, balancer = ctx.ports.config, SimpleNamespace(add=add, members=returning(()))
+        use(ctx, config=replace(config, api=replace(config.api, direct=False)), balancer=balancer)
+        perform_as(ctx, action, is_last=True)
+        vars(ctx.fence)["check"] = check
+        show(ctx, edited(ctx.state, *(edit(edits.host, f"cp-{n}", ssh=True) for n in (1, 2))))
+        driver.afterward = [LAUNCHED, edit(replace, balancer=())]
+        with pytest.raises(StepFailed, match="replace cp-2 yourself"):
+            await repair_machine(action, ctx)
+        assert (driver.deleted, added[0], on_hosts) == (["cp-1"], "cp-2", {False})

@@ -184,3 +184,5 @@ def test_messages_name_the_violated_rule() -> None:
     state = edits.node(cluster(), "worker-1", kubelet=None, kube_proxy="1.37.0")
     assert skew.skew_violations(state)[0].startswith("kube-proxy of node worker-1 is 1.37, newer")
     assert skew.nodes_ahead_of_emulation(edits.api_server_down(cluster(), "cp-1")) == []
+    unreadable = edits.api_server(cluster(), "cp-1", version="1.x", emulation_version="1.35")
+    assert skew.nodes_ahead_of_emulation(unreadable) == []

@@ -191,7 +191,6 @@ def add_machine_repairs(draft: Draft) -> None:
                 else _repair_without_api(draft, group, machine, version),
                 phase=_phase(group.role),
                 why="Replaces this machine, on which a component is down.",
-                keep=True,
             )
         if not has_api:
             return

@@ -105,6 +105,9 @@ class Member:
             try:
                 wait_for(lambda: call(self.url, "kv/range", key=b64("ready")))
                 yield
+                # A single 3.4.16 member acknowledges a write before it is on disk
+                # (https://github.com/etcd-io/etcd/issues/14370). This read waits for that.
+                call(self.url, "kv/range", key=b64("flushed"))
             finally:
                 etcd.kill()
 

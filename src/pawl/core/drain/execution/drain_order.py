@@ -129,6 +129,7 @@ class DrainOrder:
 
 async def drain_order(ctx: Context, node: str) -> DrainOrder:
     """Read the workloads and plan the drain of one node."""
+    ctx.progress("analyzing the workloads.")  # In a large cluster, this can take 20 s.
     try:
         facts, planner = await ctx.drains.planning.call(partial(_read_workloads, ctx), node)
     except PawlError as error:
