@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import copy
 import json
+import os
 import ssl
 import subprocess
 import time
@@ -28,6 +29,9 @@ START_SECONDS, SLOW_START_SECONDS, STOP_SECONDS = 20, 60, 5
 SLOW_ONE_IN = 20
 CLIENT_LIMITS = ("--kube-api-qps=100", "--kube-api-burst=100")
 """The default of 20 requests per second would make the controllers the only limit."""
+LEASE_SECONDS, GO_GC_PERCENT = 200, 400
+"""With the defaults (40 and 100), the Leases of 1,000 nodes and the garbage collectors of the Go
+programs use most of a two-core host. pawl does not read these Leases."""
 Json = dict[str, Any]
 
 
@@ -35,6 +39,7 @@ Json = dict[str, Any]
 def control_plane(directory: Path, version: str) -> Iterator[Api]:
     """Run etcd, the API server, the controller manager, the scheduler and KWOK."""
     built = kwok.ensure()
+    os.environ["GOGC"] = str(GO_GC_PERCENT)
     (directory / "stages.yaml").write_text(yaml.safe_dump_all(_stages(built / "stages")))
     manager, scheduler = (
         binaries(name, version, directory / "bin") / name
@@ -46,7 +51,11 @@ def control_plane(directory: Path, version: str) -> Iterator[Api]:
         manager: (*single, "--node-monitor-grace-period=5m"),
         scheduler: single,
         built / "kwok": (
-            *("--manage-all-nodes", "--node-lease-duration-seconds=40", "--cidr=10.0.0.0/8"),
+            *(
+                "--manage-all-nodes",
+                f"--node-lease-duration-seconds={LEASE_SECONDS}",
+                "--cidr=10.0.0.0/8",
+            ),
             f"--config={directory}/stages.yaml",
         ),
     }

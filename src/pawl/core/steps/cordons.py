@@ -42,6 +42,7 @@ async def cordon_and_drain(
     try:
         order = await checked_drain_order(ctx, name, will_delete=will_delete)
         record_load_balancers(ctx, order)
+        order.release_facts()
         # With `externalTrafficPolicy: Local`, no other node forwards traffic to this node's pods.
         is_serving = ctx.applications.has_local_endpoint(name)
         if will_delete and not is_serving:

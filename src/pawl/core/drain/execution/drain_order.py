@@ -100,6 +100,11 @@ class DrainOrder:
         """The workloads on which the order is based. They are empty if there are gaps."""
         self.destinations: Callable[[PlannedPod], list[str]] = lambda pod: []
 
+    def release_facts(self) -> None:
+        """Free the state of the whole cluster, which only the checks before the drain need. With
+        10,000 pods, each of a hundred concurrent drains could otherwise keep its own copy."""
+        self.facts, self.destinations = Workloads(), lambda pod: []
+
     def of(self, pod: Pod) -> WorkloadDrain:
         """Return the drain settings of the pod's workload.
 
