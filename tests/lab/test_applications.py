@@ -60,7 +60,9 @@ spec:
       - name: store
         image: pawl.lab/web:1
         volumeMounts: [{name: data, mountPath: /data}]
-        readinessProbe: {tcpSocket: {port: 8080}, initialDelaySeconds: 30, periodSeconds: 2}
+        env: [{name: DRAIN, value: 10s}]
+        readinessProbe:
+          {httpGet: {path: /readyz, port: 8080}, initialDelaySeconds: 30, periodSeconds: 1}
   volumeClaimTemplates:
   - metadata: {name: data}
     spec:
@@ -79,13 +81,17 @@ spec:
       containers:
       - name: single
         image: pawl.lab/web:1
-        readinessProbe: {tcpSocket: {port: 8080}, initialDelaySeconds: 3, periodSeconds: 2}
+        env: [{name: DRAIN, value: 10s}]
+        readinessProbe:
+          {httpGet: {path: /readyz, port: 8080}, initialDelaySeconds: 3, periodSeconds: 1}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: single}
 spec: {minAvailable: 1, selector: {matchLabels: {app: single}}}
 """
+"""A terminating pod fails its readiness probe while it still serves. That is a second update of its
+EndpointSlice, without which kube-proxy repeats a failed synchronization only after 30 s."""
 UNPUBLISHED_IMAGE = "127.0.0.1:1/database"
 """An image without a registry. A node's status lists it with a tag, so pawl needs a test pod."""
 DATABASE = """
@@ -243,7 +249,8 @@ def test_slow_stateful_set_and_single_replica_keep_serving_while_all_workers_are
         run = PawlRun(pawl)
         run.assert_completes()
 
-    assert (store, single) == ({"200"}, {"200"})
+    proxy_logs = ("-n", "kube-system", "logs", "-l", "k8s-app=kube-proxy", "--prefix", "--tail=20")
+    assert (store, single) == ({"200"}, {"200"}), kubectl(cluster, *proxy_logs)
     kept = [pod["metadata"] for pod in pods(cluster) if pod["metadata"]["uid"] in before]
     assert {metadata["labels"]["app"] for metadata in kept} == {"cni"}
     assert set(WORKERS) <= set(run.done("test-network"))

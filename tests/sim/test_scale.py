@@ -5,20 +5,23 @@ The tests count executed lines and requests. bench/scale.py measures time.
 
 from __future__ import annotations
 
+import gc
 import random
 import sys
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace as replace_field
-from types import FrameType
+from types import FrameType, SimpleNamespace
 from typing import Any
 
 import anyio
 import pytest
 from msgspec.structs import replace
 
+from pawl.core.adapters.kube.port import MAX_CONCURRENT_REPLICA_READS, ApiKube
 from pawl.core.decision.completion import Completion
 from pawl.core.decision.decide import Start, decide
+from pawl.core.drain.planning.planner import DrainPlanner
 from pawl.core.engine.run_journal import CONCURRENCY_LIMIT, RunListener
 from pawl.core.model import replay, run_state
 from pawl.core.model.actions import Soak
@@ -268,3 +271,43 @@ async def test_drain_reads_a_workload_again_only_after_one_of_its_pods_has_chang
         return counts["shop/Deployment/slow"]
 
     assert 0 < await reads(6) <= await reads(0) + 1
+
+
+@virtual
+async def test_drain_does_not_keep_the_state_of_the_whole_cluster() -> None:
+    def planners() -> int:
+        gc.collect()
+        return sum(type(each) is DrainPlanner for each in gc.get_objects())
+
+    web = Deployment(namespace="shop", name="web", replicas=2)
+    cluster = with_deployments(web, pace=Pace(), workers=2)
+    plan = build_plan(cluster, replace(prepare_node_upgrade(cluster), nodes=("worker-1",)))
+    session, before, during = cluster.session(), planners(), list[int]()
+
+    class CountingKube(SimKube):
+        async def replica_status(self, workload: str) -> ReplicaStatus:
+            if not during:
+                during.append(planners())
+            return await super().replica_status(workload)
+
+    session.kube = CountingKube(session.process)
+    await run_plan(cluster, plan, session=session)
+    assert during == [before]
+
+
+@virtual
+async def test_polls_of_many_drains_leave_connections_for_the_lease() -> None:
+    requests = 0
+
+    async def hang(*_: object) -> None:
+        nonlocal requests
+        requests += 1
+        await anyio.sleep_forever()
+
+    client: Any = SimpleNamespace(find=hang)
+    kube = ApiKube(client)
+    with anyio.move_on_after(1):
+        async with anyio.create_task_group() as group:
+            for number in range(100):
+                group.start_soon(kube.replica_status, f"shop/Deployment/app-{number}")
+    assert requests == MAX_CONCURRENT_REPLICA_READS
