@@ -63,6 +63,8 @@ def control_plane(directory: Path, version: str) -> Iterator[Api]:
         for binary, flags in commands.items():
             log = stack.enter_context((directory / f"{binary.name}.log").open("wb"))
             command = [str(binary), f"--kubeconfig={api.kubeconfig}", *flags]
+            if binary.name == "kwok":  # If it falls behind, it processes all pods again and again.
+                command = ["nice", "-n", "-10", *command]
             process = stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
             stack.callback(process.kill)
         yield api

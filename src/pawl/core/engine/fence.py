@@ -34,6 +34,9 @@ RENEW_INTERVAL_SECONDS = 3.0
 MAX_RENEWAL_AGE_SECONDS = 0.5
 """The seconds after a Lease renewal during which pawl may make changes that no host checks against
 a fencing token, such as evictions. This lets concurrent evictions share one renewal."""
+MAX_SHARED_WAIT_SECONDS = 2.0
+"""How much of a caller's wait for another renewal is added to the permitted age. Otherwise, no
+renewal by a slow API server could be shared, and all changes would be made one at a time."""
 HOST_RENEWAL_TIMEOUT_SECONDS = 2.0
 """The maximum seconds that a change on a host waits for the Lease to be renewed. Without etcd
 quorum every API request hangs, and the change may be the member start that restores quorum."""
@@ -340,9 +343,11 @@ class Fence:
 
         This lets concurrent side effects share one renewal.
         """
+        called_at = anyio.current_time()
         async with self._renewing:
             if self.lost is not None:
                 raise self.lost
+            max_age += min(anyio.current_time() - called_at, MAX_SHARED_WAIT_SECONDS)
             if self._election.held is not None and self._age() < max_age:
                 return
             requested_at, previous_epoch = self._times(), self.epoch

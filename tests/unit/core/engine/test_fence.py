@@ -34,17 +34,17 @@ def virtual(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
 
 
 class FakeLeaseApi:
-    """A fake Lease API. Each request takes 0.1 s, and all requests fail while `down` is set."""
+    """A fake Lease API. Each request takes `seconds`, and all requests fail while `down` is set."""
 
     def __init__(self) -> None:
-        self.down = False
+        self.down, self.seconds = False, 0.1
         self.lease: LeaseRecord | None = None
         self.writes = self.in_flight = self.most = 0
 
     async def _request(self) -> None:
         self.in_flight += 1
         self.most = max(self.most, self.in_flight)
-        await anyio.sleep(0.1)
+        await anyio.sleep(self.seconds)
         self.in_flight -= 1
         if self.down:
             raise Unreachable("the API does not answer.")
@@ -120,6 +120,20 @@ async def test_concurrent_effects_share_one_lease_renewal() -> None:
         group.start_soon(fence._renew)
     assert api.most == 1
     assert api.writes <= 2
+
+
+@pytest.mark.parametrize(("seconds", "writes"), [(1.0, 1), (3.0, 8)])
+@virtual
+async def test_slow_renewal_is_shared_unless_it_is_too_old(seconds: float, writes: int) -> None:
+    api, hosts = FakeLeaseApi(), FakeHosts("a")
+    fence = make_fence(api, hosts)
+    await acquire_fence(fence, hosts)
+    await anyio.sleep(MAX_RENEWAL_AGE_SECONDS * 2)
+    api.writes, api.seconds = 0, seconds
+    async with anyio.create_task_group() as group:
+        for _ in range(8):
+            group.start_soon(functools.partial(fence.check, on_host=False))
+    assert api.writes == writes
 
 
 @virtual

@@ -541,9 +541,11 @@ async def evict(
     errors: list[PawlError | Interrupted] = []
 
     async def evict_one(pod: Pod) -> None:
+        target = f"{pod.namespace}/{pod.name}"
         try:
-            async with gate.destructive(
-                ctx, "evict", f"{pod.namespace}/{pod.name}", [can_move], on_host=False
+            async with (
+                ctx.drains.evictions,
+                gate.destructive(ctx, "evict", target, [can_move], on_host=False),
             ):
                 answer = await ctx.ports.kube.evict(pod)
                 if not answer.ok:

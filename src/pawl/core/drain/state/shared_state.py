@@ -25,6 +25,9 @@ from pawl.core.ports.shared_call import SharedCall
 
 WATCH_START_SECONDS = 1.0
 """The maximum seconds that the control loop waits for the first watch event."""
+MAX_EVICTIONS_IN_FLIGHT = 32
+"""The maximum number of evictions of all drains that are being checked or sent. With hundreds, the
+checks wait for connections for so long that the gate has to repeat them."""
 
 
 class DrainState:
@@ -62,6 +65,7 @@ class DrainState:
         self.throttle = Throttle(MIN_STARTS)
         self.planning: SharedCall[tuple[Workloads, DrainPlanner | None]] = SharedCall(rests=True)
         """Reads and analyzes the workloads, which takes seconds in a large cluster."""
+        self.evictions = anyio.Semaphore(MAX_EVICTIONS_IN_FLIGHT, fast_acquire=True)
         self.in_use: Counter[str] = Counter()
         """Maps each PDB that pawl has temporarily changed to the number of drains that
         need the change."""
