@@ -158,6 +158,8 @@ async def test_drain_needs_all_other_api_servers() -> None:
         (3, API, [lambda s: replace(s, api_servers=s.api_servers[1:2])], "holds"),
         (3, API, [edit(replace, api_servers=())], "unknown"),
         (3, API, [unready(1, 2, 3)], "holds"),
+        (3, API, [unready(1, 2, 3, version=None), server("cp-1", ready=True)], "holds"),
+        (3, "etcd", [unhealthy(2, 3), edit(replace, hosts=())], "unknown"),
         (3, API, [unready(1, 2, 3, version=None)], "unknown"),
         (3, API, [unready(1, 2, 3, version=None), api(state="starting")], "holds"),
     ],
@@ -202,3 +204,13 @@ async def test_repair_accepts_the_load_balancer_as_evidence(is_repair: bool, exp
         assert await check(ctx, API) == "unknown"
         show(ctx, edits.balancer(silent, HOST, check="down"))
         assert await check(ctx, API) == expected
+
+
+@virtual
+async def test_repair_needs_evidence_for_each_component_that_it_stops() -> None:
+    async with step_context(stacked(3)) as ctx:
+        ctx.step = replace(ctx.step, id=f"{REPAIR_PREFIX}a")
+        action = RepairComponent(host=HOST, component=API, source="1.36.1", target="1.36.0")
+        perform_as(ctx, action, is_last=True)
+        show(ctx, edited(ctx.state, unready(2), api(state="failed"), unhealthy(3)))
+        assert await check(ctx, API, "etcd", has_failed=True) == "retry"

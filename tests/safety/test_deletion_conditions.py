@@ -16,12 +16,13 @@ from pawl.core.model.actions import PublishTemplate, ReplaceMachine
 from pawl.core.model.conditions import HOLDS
 from pawl.core.model.events import StepDone
 from pawl.core.model.facts import edits
-from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.facts.cluster import ClusterState, Node, Unread
 from pawl.core.model.facts.groups import Group, GroupProgress, GroupRole, Machine, Replacement
 from pawl.core.model.findings import Subject, finding
 from pawl.core.model.kube.facts import Volume, Workloads
 from pawl.core.model.plan import Target
 from pawl.core.ports.kube import Pod
+from pawl.core.preflight.deletions import UNFINISHED
 from pawl.core.steps.groups import deletion_checks, ownership
 from pawl.core.steps.groups.control import GroupControl
 from pawl.core.steps.node_checks import DRAINED
@@ -43,6 +44,7 @@ POD = Pod(namespace="n", name="a", uid="u", node=OLD, owner="ReplicaSet/a")
 node = partial(edit, edits.node)
 CORDONED, NOT_READY = node(OLD, unschedulable=True), node(OLD, ready=False)
 NO_GROUPS, NO_NODES = edit(replace, groups=()), edit(replace, nodes=())
+FOREIGN_NODES = edit(replace, nodes=(Node(name="foreign"),))
 NO_MEMBERS = edit(replace, members=())
 
 
@@ -126,6 +128,9 @@ successor = partial(edit, edits.machines, "default", [NEW])
         ([], [], {}, "retry"),
         ([CORDONED], [POD], {}, "retry"),
         ([NO_NODES], [], {}, "unknown"),
+        ([FOREIGN_NODES], [], {}, "unknown"),
+        ([CORDONED, edit(edits.machines, "default", [OLD], id="other")], [], {}, "holds"),
+        ([node(OLD, host="")], [], {}, "retry"),
         ([DELETED], [], {}, "holds"),
         ([DELETED], [POD], {}, "fail"),
         ([NOT_READY], [], {}, "holds"),
@@ -202,6 +207,7 @@ async def test_nodes_without_a_host_count_only_while_the_group_lists_the_machine
         ([only_server], {"discarding": True}, "retry"),
         ([only_server], SURGE | {"successor": "cp-1"}, "retry"),
         ([edit(edits.installed, "cp-1", "etcd", pod=True)], {}, "fail"),
+        ([edit(edits.installed, "cp-2", "etcd", pod=True)], {}, "holds"),
         ([NO_MEMBERS], {}, "unknown"),
         ([NO_MEMBERS, edit(replace, etcd_access=False)], {}, "unknown"),
     ],
@@ -315,6 +321,7 @@ UPGRADED, HOSTLESS = node(OLD, kubelet="1.36.1"), node(OLD, host="")
     [
         ([OLD], [], "", [], "retry"),
         ([OLD], [OLD], "", [], "holds"),
+        ([NEW], [], "", [], "holds"),
         ([OLD], [], "", [UPGRADED], "holds"),
         ([OLD], [], "", [UPGRADED, unread("machines")], "unknown"),
         ([OLD], [], "", [UPGRADED, unread("nodes")], "unknown"),
@@ -376,6 +383,7 @@ ADDED = Machine(id="added", name="added")
         ({"discarding": True}, [UPGRADED], 4, "fail"),
         ({"discarding": True, "machine": ADDED}, [], 4, "holds"),
         ({"discarding": True, "machine": ADDED}, [], 3, "fail"),
+        ({"discarding": True, "machine": replace(ADDED, name="other")}, [], 4, "fail"),
     ],
 )
 @virtual
@@ -412,3 +420,62 @@ async def test_journal_must_contain_the_selection_of_a_surplus_machine() -> None
         assert authorized() == "holds"
         ownership.establish(ctx, group.name, [ADDED.id])
         assert authorized() == "fail"
+
+
+async def listing_outcome(ctx: Context, group: Group) -> str:
+    return outcome(await ownership.belongs_to_cluster(ctx, group))
+
+
+@virtual
+async def test_listing_is_compared_with_the_planned_machines_of_its_own_group() -> None:
+    async with replacing("control-plane", "cp-1") as ctx:
+        listing = renamed(group_of(ctx.state, "control-plane"), "cp-1", "cp-2", "cp-3")
+        assert await listing_outcome(ctx, listing) == "retry"
+
+
+@virtual
+async def test_planned_name_with_another_id_is_foreign_until_its_deletion_has_begun() -> None:
+    async with replacing("worker", OLD) as ctx:
+        group = group_of(ctx.state, "worker")
+        record = Replacement(step="", machine=Machine(id=OLD, name=OLD), node=OLD)
+        progress = GroupProgress(group=group.name, replacements=(record,))
+        vars(ctx)["fence"] = SimpleNamespace(progress_of=lambda _: progress)
+        ctx.plan = replace(ctx.plan, steps=(ctx.step,))
+        assert await listing_outcome(ctx, renamed(group, OLD)) == "retry"
+        without_id = replace(ctx.step, action=replace(ctx.step.action, machine=""))
+        ctx.plan = replace(ctx.plan, steps=(without_id,))
+        assert await listing_outcome(ctx, renamed(group, OLD)) == "holds"
+
+
+@virtual
+async def test_node_of_another_pool_does_not_contradict_a_listing() -> None:
+    async with replacing("worker", OLD) as ctx:
+        group, source = replace(group_of(ctx.state, "worker"), identity="arn"), ctx.plan.source
+        first, _, last = source.placement[OLD]
+        source = replace(
+            source,
+            groups={group.name: replace(source.group(group.name), identity="arn")},
+            placement={OLD: (first, "other", last)},
+        )
+        ctx.plan = replace(ctx.plan, source=source)
+        show(ctx, HOSTLESS(ctx.state))
+        assert await listing_outcome(ctx, renamed(group, "other")) == "holds"
+
+
+@virtual
+async def test_established_machines_accumulate_in_their_own_group() -> None:
+    async with replacing("worker", OLD) as ctx:
+        for machine in "ab":
+            ownership.establish(ctx, "default", [machine])
+        assert {"a", "b"} <= ownership.established(ctx, "default")
+        assert not {"a", "b"} & ownership.established(ctx, "etcd")
+
+
+@virtual
+async def test_plan_can_list_a_replacement_as_unfinished() -> None:
+    async with replacing("worker", OLD) as ctx:
+        other = finding("G017", Subject("group", "default"), ".", "")
+        listed = replace(other, code=UNFINISHED, uid=ADDED.id)
+        ctx.plan = replace(ctx.plan, findings=(other, listed))
+        assert ownership.is_selected(ctx, ADDED)
+        assert not ownership.is_selected(ctx, replace(ADDED, id="other"))

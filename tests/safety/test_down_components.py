@@ -83,6 +83,7 @@ def test_failed_request_alone_does_not_show_an_outage(
 ) -> None:
     state = edited(STACKED, silent(component), installed(component, **process), *changes)
     assert down.is_down(state, "cp-1", component) is is_down
+    assert not down.is_down(state, "unknown", component)
     assert down.has_outage(state) is is_down
     assert down.is_crashing(state, "cp-1", component) is is_crashing
 
@@ -178,7 +179,7 @@ NO_ACCESS = edit(replace, members=(), etcd_access=False)
         (API, [silent("etcd"), LOCAL_ETCD], True),
         (API, [silent("etcd", 2, 3)], True),
         (API, [NO_ACCESS, checks(etcd=True, ping=False)], False),
-        (API, [NO_ACCESS, checks("cp-2", etcd=False)], True),
+        (API, [NO_ACCESS, checks("cp-2", ping=True, etcd=False)], True),
         (SCHEDULER, [silent(API)], False),
         (SCHEDULER, [LOCAL_API], False),
         (SCHEDULER, [silent(API), LOCAL_API], True),

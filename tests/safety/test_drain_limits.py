@@ -147,7 +147,7 @@ def test_scale_down_counts_only_if_it_is_known(
 
 @pytest.mark.parametrize(
     ("ready", "may_go_down", "pauses"),
-    [((5, 6), False, False), ((5,), False, True), ((5,), True, False)],
+    [((5, 5, 5, 6), False, False), ((5,), False, True), ((5,), True, False)],
 )
 @virtual
 async def test_run_pauses_if_the_pods_of_an_uncordoned_node_do_not_return(
@@ -217,6 +217,7 @@ def test_node_in_progress_comes_first_and_a_workload_limits_its_nodes() -> None:
     a, b, c = node_step("a", web=1), node_step("b", web=1), node_step("c", web=2)
     other = Step(id="other", phase="nodes", action=a.action)
     rollout = progress([a, b, c, other], started="axy")
+    assert len(rollout.completions) == 2
     assert rollout.admit([b, a]) == [a]
     assert rollout.admit([b, other]) == [other]
     assert rollout.admit([b, c]) == [c]

@@ -211,8 +211,9 @@ async def test_local_volume_without_an_affinity_is_on_the_node_of_its_pod(
 
 
 @virtual
-async def test_network_volume_does_not_require_a_list_of_all_pods() -> None:
-    volumes = facts.Workloads(volumes=(facts.Volume(name="v"),))
+async def test_volumes_with_a_known_location_do_not_require_a_list_of_all_pods() -> None:
+    pinned = facts.Volume(name="b", local=True, node_terms=(facts.NodeTerm(),))
+    volumes = facts.Workloads(volumes=(facts.Volume(name="a"), pinned))
     async with step_context() as ctx:
         with_storage(ctx, volumes, pods=Unreachable("timed out"))
         assert outcome(await node_checks.has_no_local_data(ctx, NODE)) == "holds"

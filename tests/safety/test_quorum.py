@@ -165,7 +165,6 @@ async def test_links_are_awaited_only_with_three_members() -> None:
         use(ctx, etcd=links(ctx.state, "23", "32"))
         with pytest.raises(WaitTimeout, match="is down"):
             await etcd_health.wait_for_links(ctx)
-        assert "is down" in str(await etcd_health.peer_blocker(ctx, "etcd-1"))
     async with step_context(SimCluster(etcd=2)) as ctx:
         show(ctx, NO_MEMBERS(ctx.state))
         await etcd_health.wait_for_links(ctx)
@@ -384,3 +383,13 @@ async def test_hashes_may_differ_briefly_or_not_be_cached() -> None:
         await etcd_health.compare_hashes(ctx, only_ready=True)
         with pytest.raises(UnexpectedState):
             await etcd_health.compare_hashes(ctx, only_ready=True)
+
+
+@virtual
+async def test_peer_blocks_a_stop_if_it_lags_or_has_lost_a_link() -> None:
+    async with step_context() as ctx:
+        use(ctx, etcd=links(ctx.state, "23", "32"))
+        assert "is down" in str(await etcd_health.peer_blocker(ctx, "etcd-1"))
+        use(ctx, etcd=links(ctx.state))
+        show(ctx, behind(3, 9999)(ctx.state))
+        assert "entries behind" in str(await etcd_health.peer_blocker(ctx, "etcd-2"))

@@ -18,6 +18,7 @@ from pawl.check.scan.facts import UnreadableObjects
 from pawl.core.model.facts.host_config import Document, FlagUse, HostUse
 from pawl.core.model.version import Version
 from pawl.core.preflight.removed import ComponentUpgrade
+from pawl.core.release_data.rows import Api
 from pawl.core.release_data.store import default_release_data
 from pawl.simulator.compat_sources import FixedObjects
 
@@ -149,7 +150,7 @@ def test_add_on_that_needs_the_new_version_is_reported_unless_the_plan_reverts_i
         ),
         releases=tuple(
             Release(namespace="n", name=v, chart="c", version="1", kube_version=f">={v}.0-0")
-            for v in ("1.33", "1.34")
+            for v in ("1.33", "1.34", "1.35")
         ),
     )
 
@@ -161,6 +162,7 @@ def test_add_on_that_needs_the_new_version_is_reported_unless_the_plan_reverts_i
     assert blockers() == ["DaemonSet n/a", "Helm release n/1.34"]
     assert blockers("n/DaemonSet/a") == ["Helm release n/1.34"]
     facts = replace(facts, workloads=(replace(facts.workloads[0], release="n/1.34"),))
+    assert blockers() == ["DaemonSet n/a", "Helm release n/1.34"]
     assert blockers("n/DaemonSet/a") == []
 
 
@@ -170,6 +172,11 @@ def test_add_on_that_needs_the_new_version_is_reported_unless_the_plan_reverts_i
         ("kube-proxy", "--proxy-mode=nftables", ["the nftables mode"]),
         ("kube-proxy", "--proxy-mode=nftables --feature-gates=NFTablesProxyMode=true", []),
         ("kube-proxy", "--proxy-mode=nftables --feature-gates=Other=true", ["the nftables mode"]),
+        (
+            "kube-proxy",
+            "--proxy-mode=nftables --feature-gates=NFTablesProxyMode=false",
+            ["the nftables mode"],
+        ),
         ("kube-proxy", "--proxy-mode=ipvs --feature-gates=Unknown=true --unknown", []),
         ("kubelet", "--enable-admission-plugins=PodTopologyLabels", []),
     ],
@@ -189,7 +196,9 @@ def test_add_on_that_supports_both_versions_is_not_reported() -> None:
     container = Container(name="a", image="registry.k8s.io/kube-proxy:v1.33.4")
     proxy = WorkloadFact(kind="DaemonSet", namespace="n", name="a", containers=(container,))
     versions = Version(1, 34, 3), Version(1, 33, 4)
-    facts = InventoryFacts(workloads=(proxy,))
+    own = replace(proxy, name="b", containers=(replace(container, image="example.com/operator:1"),))
+    unconstrained = Release(namespace="n", name="a", chart="c", version="1")
+    facts = InventoryFacts(workloads=(proxy, own), releases=(unconstrained,))
     assert list(add_on_findings(facts, load_addon_table(()), *versions, ())) == []
 
 
@@ -221,6 +230,8 @@ def test_fields_with_a_default_are_known() -> None:
     defaulted = Downgrade(DATA, "1.29", "1.28").defaulted_fields
     assert "podReplacementPolicy" in defaulted
     assert "restartPolicy" not in defaulted
+    assert "appArmorProfile" not in defaulted
+    assert "maxUnavailable" in Downgrade(DATA, "1.37", "1.23").defaulted_fields
     assert "appArmorProfile" in Downgrade(DATA, "1.30", "1.29").defaulted_fields
 
 
@@ -234,11 +245,12 @@ def test_finding_distinguishes_a_rejected_value_from_an_ignored_field() -> None:
 
 
 def test_disabled_api_and_unknown_gate_are_off() -> None:
-    flags = ["--runtime-config=a/v1=false,b/v1=true,c/v1"]
+    flags = ["--runtime-config=a/v1=false,b/v1=true,c/v1", "--other=d/v1"]
     assert runtime_config(flags) == {"a/v1": False, "b/v1": True, "c/v1": True}
     downgrade = Downgrade(DATA, "1.34", "1.33")
     row = next(row for row in downgrade.lost_fields if downgrade.lost_gate(row))
     future = next(g.name for g in DATA.by_gate.values() if g.stages[0].minor == "1.34")
+    assert not downgrade.lost_gate(replace(row, gates=("Unknown",)))
     assert Downgrade(DATA, "1.34", "1.33", [f"--feature-gates={future}=true"]).lost_gate(
         replace(row, gates=(future,))
     )
@@ -248,6 +260,7 @@ def test_only_current_resources_that_can_lose_something_are_read_in_their_best_v
     downgrade = Downgrade(DATA, "1.34", "1.33")
     resources = {(r[0].group, r[0].resource): r for r in downgrade.affected_resources()}
     assert ("", "configmaps") not in resources
+    assert ("apiextensions.k8s.io", "customresourcedefinitions") not in resources
     for api in (api for versions in resources.values() for api in versions):
         assert api.what == "object"
         assert not is_newer(api.introduced, "1.34")
@@ -261,3 +274,69 @@ def test_finished_job_is_not_reported(status: str, expected: list[str]) -> None:
     job = item("batch/v1", "Job", template={"spec": {"resources": LIMITS}})
     conditions = [{"type": "Complete", "status": status}]
     assert check(34, job | {"status": {"conditions": conditions}}) == expected
+
+
+def test_proxy_mode_is_reported_only_for_kube_proxy() -> None:
+    flag = FlagUse(component="kube-proxy", flag="--proxy-mode=nftables", path="f")
+    upgrade = ComponentUpgrade(HostUse(host="a", flags=(flag,)), "kubelet", "1.30", DATA)
+    assert list(new_settings(upgrade)) == []
+
+
+def owner(kind: str, *, controller: bool = True) -> Json:
+    return {"ownerReferences": [{"kind": kind, "name": "b", "controller": controller}]}
+
+
+TERMINATING = {"deletionTimestamp": "2027-01-01T00:00:00Z"}
+
+
+@pytest.mark.parametrize(
+    ("kind", "metadata", "subjects"),
+    [
+        ("Pod", owner("StatefulSet"), ["StatefulSet b"]),
+        ("Pod", owner("StatefulSet", controller=False), ["Pod a"]),
+        ("Pod", owner("Node"), ["Pod a"]),
+        ("Pod", TERMINATING, []),
+        ("Deployment", TERMINATING, ["Deployment a"]),
+        ("Deployment", owner("Kafka"), ["Deployment a"]),
+        ("Deployment", {"managedFields": [{"manager": "a", "apiVersion": "b"}]}, ["Deployment a"]),
+    ],
+)
+def test_field_is_reported_for_the_object_that_must_change(
+    kind: str, metadata: Json, subjects: list[str]
+) -> None:
+    used = item("v1", kind, resources=LIMITS) if kind == "Pod" else workload(resources=LIMITS)
+    used["metadata"] |= metadata
+    objects = ObjectCheck(Downgrade(DATA, "1.34", "1.33"))
+    assert [
+        f.subject for f in asyncio.run(check_objects(FixedObjects([used]), objects))
+    ] == subjects
+
+
+NEW_API, BETA_API = (
+    DATA.by_api[f"flowcontrol.apiserver.k8s.io/{version}", "FlowSchema"]
+    for version in ("v1", "v1beta3")
+)
+OPTIONAL_API = replace(BETA_API, version="v1beta2", default_served=False)
+ALL_APIS = ["--runtime-config=api/all"]
+
+
+@pytest.mark.parametrize(
+    ("versions", "at_risk"),
+    [
+        ([NEW_API, OPTIONAL_API], [[NEW_API.api_version]]),
+        ([NEW_API, BETA_API, OPTIONAL_API], []),
+        ([OPTIONAL_API], []),
+    ],
+)
+def test_storage_version_is_checked_only_for_an_optional_api_with_a_new_version(
+    versions: list[Api], at_risk: list[list[str]]
+) -> None:
+    objects = ObjectCheck(Downgrade(DATA, "1.29", "1.28", ALL_APIS))
+    objects.add(versions, OPTIONAL_API, item(OPTIONAL_API.api_version, "FlowSchema"))
+    assert [list(each.versions) for each in objects.at_risk.values()] == at_risk
+
+
+def test_old_version_serves_no_api_before_its_introduction_or_its_promotion() -> None:
+    assert not Downgrade(DATA, "1.29", "1.28", ALL_APIS).old_serves(NEW_API)
+    assert Downgrade(DATA, "1.29", "1.28").old_serves(BETA_API)
+    assert not Downgrade(DATA, "1.29", "1.28").old_serves(replace(BETA_API, served_from="1.29"))

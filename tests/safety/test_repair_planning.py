@@ -53,6 +53,7 @@ def cluster_version(version: str | None) -> Edit:
 
 
 LOCAL_ETCD = installed(API, flags=("--etcd-servers=https://127.0.0.1:2379",))
+LOCAL_API = edit(edits.host, "cp-2", api_server_urls={SCHEDULER: "https://127.0.0.1:6443"})
 STOPPED = edit(edits.api_server_down, "cp-2")
 FLOOR = edit(edits.api_server, "cp-2", min_compatibility_version="1.36")
 API_BACK, ETCD_BACK = f"cp-1 {API} 1.36.1", "cp-1 etcd 3.6.13"
@@ -78,6 +79,9 @@ API_BACK, ETCD_BACK = f"cp-1 {API} 1.36.1", "cp-1 etcd 3.6.13"
          [crash("etcd"), cluster_version("3.5.0"), installed("etcd", selected_version="3.5.33")],
          ["cp-1 etcd 3.5.32"]),
         (BACK, [STOPPED], []),
+        (BACK, [STOPPED, crash(SCHEDULER, 2), LOCAL_API], []),
+        (replace(BACK, etcd=""), [crash("etcd"), crash(API, 1, 2), LOCAL_ETCD],
+         [f"cp-2 {API} 1.36.1"]),
         (BACK, [crash(API), STOPPED], [API_BACK, f"cp-2 {API} 1.36.1"]),
         (BACK, [crash("etcd"), crash(API), LOCAL_ETCD], [ETCD_BACK, f"cp-1 {API} 1.36.2"]),
         (replace(BACK, etcd=""), [crash("etcd"), crash(API), LOCAL_ETCD], []),
@@ -196,6 +200,8 @@ NO_API = broken("control-plane", 1, 2, 3)
 UNHEALTHY = edit(edits.controller, SCHEDULER, "cp-2", healthy=False)
 OUTDATED = edit(edits.machines, "control-plane", ["cp-3"], outdated=True)
 UNCONFIRMED = edit(edits.balancer, "cp-3", check="unknown")
+CLOSED = edit(edits.member, "etcd-2", healthy=False, endpoint="closed")
+DRAINED = edit(edits.balancer, "cp-2", admin="drain", check="unknown")
 OLD_ETCD = edit(edits.member, "etcd-3", version="3.5.33")
 ETCD_UPGRADE = TemplateChange(previous="3.5.33", installed="3.6.14")
 RECORDED = replace(BACK, previous=PreviousVersions(templates={"etcd": ETCD_UPGRADE}))
@@ -241,6 +247,21 @@ def in_groups() -> SimCluster:
         (replace(BACK, etcd="3.6.14"), [broken("etcd", 2), UNHEALTHY], ["cp-2"]),
         (replace(BACK, etcd="3.5.33"), [broken("etcd", 2), UNKNOWN, OLD_ETCD, UNHEALTHY], ["cp-2"]),
         (replace(BACK, kubernetes="1.36.3"), [UNHEALTHY], []),
+        (replace(BACK, kubernetes="1.36.2"), [broken("control-plane", 2, 3), OUTDATED], []),
+        (replace(BACK, etcd="3.6.14"), [broken("etcd", 2, 3), NO_API], []),
+        (replace(BACK, etcd="3.4.16"), [broken("etcd", 2), cluster_version("3.4.0")], ["etcd-2"]),
+        (replace(BACK, etcd="3.5.33"), [CLOSED, cluster_version("3.5.0")], []),
+        (BACK, [UNHEALTHY, edit(edits.api_server, "cp-2", version="1.36.1")], []),
+        (
+            BACK,
+            [
+                NO_API,
+                UNHEALTHY,
+                DRAINED,
+                edit(edits.machines, "control-plane", ["cp-2"], outdated=True),
+            ],
+            ["cp-1"],
+        ),
         (replace(RECORDED, etcd="3.6.14"), [broken("etcd", 1, 2, 3), NO_API], []),
     ],
 )
@@ -252,6 +273,31 @@ async def test_repair_replaces_the_broken_machines_or_the_fewest_that_restore_th
     draft = Draft(edited(simulated.state(), *changes), target, simulated.config, {})
     repair.add_machine_repairs(draft)
     assert [s.action.host for s in draft.steps if s.id.startswith("repair/")] == expected
+    assert "PAWL-P008" not in [problem.code for problem in draft.problems]
+
+
+@virtual
+async def test_successor_must_join_the_cluster_of_the_surviving_etcd_member() -> None:
+    simulated = in_groups()
+    state = edited(simulated.state(), broken("etcd", 2, 3), NO_API)
+    draft = Draft(edits.member(state, "etcd-2", cluster_id=""), BACK, simulated.config, {})
+    repair.add_machine_repairs(draft)
+    assert isinstance(action := draft.steps[-1].action, RepairMachine)
+    assert action.etcd_cluster == state.members[0].cluster_id != ""
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ([broken("control-plane", 1), edit(edits.api_server, "cp-2", version="1.36.1")], True),
+        ([broken("etcd", 2)], False),
+    ],
+)
+@virtual
+async def test_group_can_be_repaired_while_any_api_server_is_newer(
+    changes: list[Edit], expected: bool
+) -> None:
+    assert repair.can_repair(edited(in_groups().state(), *changes), BACK) is expected
 
 
 @pytest.mark.parametrize(("kubelet", "problems"), [("1.37.0", 0), ("1.38.0", 1)])
@@ -273,6 +319,8 @@ async def test_kubelet_that_only_its_node_reports_limits_the_repair(
         ([UNHEALTHY], f"{SCHEDULER} on cp-2 is not healthy."),
         ([NO_API], "All API servers are down."),
         ([NO_API, UNCONFIRMED], None),
+        ([NO_API, UNHEALTHY], f"{SCHEDULER} on cp-2 is not healthy."),
+        ([broken("control-plane", 1)], None),
     ],
 )
 @virtual
@@ -297,7 +345,8 @@ async def test_advice_needs_a_crash_loop_that_the_previous_version_would_end() -
     assert "pawl rollback r" in str(repair.repair_advice(plan, "r", crash(API)(STATE)))
     outage = edited(STATE, NO_API, crash(API, 1, 2, 3))
     assert "is in a crash loop" in str(repair.repair_advice(plan, "r", outage))
-    assert repair.repair_advice(plan, "r", edited(STATE, *REBOOTED)) is None
+    assert repair.repair_advice(plan, "r", edited(STATE, *REBOOTED, UNHEALTHY)) is None
+    assert repair.repair_advice(plan, "r", NO_API(STATE)) is None
     assert repair.repair_advice(plan, "r", crash("etcd")(STATE)) is None
     assert repair.repair_advice(plan, "r", UNHEALTHY(STATE)) is None
     assert repair.can_repair(edited(STATE, *REBOOTED), replace(BACK, only=("etcd",)))
@@ -318,7 +367,10 @@ async def test_deletion_without_the_api_needs_a_waiver_and_the_location_of_etcd(
     found = repair.repair_blockers(state if has_members else replace(state, members=()), plan)
     assert [each.code.removeprefix("PAWL-") for each in found] == codes
     assert "from group arn:1 " in found[-1].message
-    assert "from group control-plane " in repair.repair_blockers(STATE, plan)[-1].message
+    without_identity = tuple(replace(g, identity="") for g in state.groups)
+    for unnamed in (STATE, replace(state, groups=without_identity)):
+        assert "from group control-plane " in repair.repair_blockers(unnamed, plan)[-1].message
+    assert repair.repair_advice(replace(plan, target=BACK), "r", state) is None
 
 
 def restart(component: str, source: str, target: str) -> RepairComponent:

@@ -18,6 +18,7 @@ from pawl.core.model.facts import edits, flags
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.facts.groups import GroupProblem, GroupRole, Machine
 from pawl.core.model.plan import REPAIR_PREFIX, Origin, Target
+from pawl.core.model.settings.groups import TerraformGroupConfig
 from pawl.core.preflight.down_components import API_SERVER as API
 from pawl.core.steps.groups.outage_repair import repair_machine
 from pawl.core.steps.repair import repair_component
@@ -302,21 +303,39 @@ async def test_old_machine_is_no_successor_if_the_template_is_unknown() -> None:
             await repair_machine(action, ctx)
 
 
+MANUAL: dict[str, Any] = {"publish": ()}
+BY_VARIABLE = TerraformGroupConfig(directory=".", resource="aws_instance.a", variable="version")
+
+
+def configure_group(ctx: Context, name: str, settings: dict[str, Any]) -> None:
+    config = ctx.ports.config
+    groups = (replace(g, **settings) if g.name == name else g for g in config.groups)
+    use(ctx, config=replace(config, groups=tuple(groups)))
+
+
 @pytest.mark.parametrize(
-    ("publishes", "error", "reason"),
-    [(False, Interrupted, "template"), (True, StepFailed, "no machine with 1.36.1 works")],
+    ("settings", "outdated", "error", "reason"),
+    [
+        (MANUAL, [], Interrupted, "template"),
+        ({}, [], StepFailed, "no machine with 1.36.1 works"),
+        (
+            MANUAL | {"terraform": BY_VARIABLE, "command": None},
+            [],
+            StepFailed,
+            "no machine with 1.36.1 works",
+        ),
+        (MANUAL, ["cp-1"], StepFailed, "no machine with 1.36.1 works"),
+    ],
 )
 @virtual
 async def test_repair_pauses_until_the_operator_changes_a_template(
-    publishes: bool, error: type[Exception], reason: str
+    settings: dict[str, Any], outdated: list[str], error: type[Exception], reason: str
 ) -> None:
     async with repairing("control-plane") as (ctx, driver, action):
-        config = ctx.ports.config
-        manual = () if publishes else (action.group,)
-        groups = (replace(g, publish=()) if g.name in manual else g for g in config.groups)
-        use(ctx, config=replace(config, groups=tuple(groups)))
+        configure_group(ctx, action.group, settings)
         perform_as(ctx, action, is_last=True)
-        show(ctx, edits.machines(ctx.state, action.group, ["cp-1", "cp-2", "cp-3"], outdated=False))
+        current = sorted({"cp-1", "cp-2", "cp-3"}.difference(outdated))
+        show(ctx, edits.machines(ctx.state, action.group, current, outdated=False))
         with pytest.raises(error, match=reason):
             await repair_machine(action, ctx)
         assert driver.deleted == []
@@ -427,3 +446,132 @@ async def test_changes_that_no_host_can_fence_try_to_renew_the_lease() -> None:
         with pytest.raises(StepFailed, match="replace cp-2 yourself"):
             await repair_machine(action, ctx)
         assert (driver.deleted, added[0], on_hosts) == (["cp-1"], "cp-2", {False})
+
+
+SERVES = edit(edits.api_server, "cp-2", ready=True, version="1.36.1")
+ALL_CURRENT = edit(edits.machines, "control-plane", ["cp-1", "cp-2", "cp-3"], outdated=False)
+GONE = edit(edits.machines, "control-plane", ["cp-1"], terminating=True)
+
+
+@pytest.mark.parametrize(
+    ("changes", "result", "deleted"),
+    [
+        ([SERVES], "cp-1 was kept", []),
+        ([SERVES, ALL_CURRENT], "machine cp-2 of group", []),
+        ([SERVES, GONE], "machine cp-2 of group", ["cp-1"]),
+    ],
+)
+@virtual
+async def test_one_ready_api_server_ends_the_repair(
+    changes: list[Edit], result: str, deleted: list[str]
+) -> None:
+    async with repairing("control-plane") as (ctx, driver, action):
+        action = replace(action, disk="old")  # Only an etcd machine must keep its disk.
+        configure_group(ctx, action.group, MANUAL)
+        perform_as(ctx, action, is_last=True)
+        use(ctx, balancer=None)
+        driver.afterward = [LAUNCHED]
+        disks = edit(edits.machines, action.group, ["cp-2"], disk="new")
+        show(ctx, edited(ctx.state, disks, *changes))
+        assert result in await repair_machine(action, ctx)
+        assert driver.deleted == deleted
+
+
+@pytest.mark.parametrize(
+    ("role", "change"),
+    [
+        ("etcd", edit(edits.machines, "etcd", ["etcd-3"], outdated=False)),
+        ("control-plane", group("control-plane", size=4)),
+    ],
+)
+@virtual
+async def test_machine_that_keeps_its_name_has_no_other_successor(
+    role: GroupRole, change: Edit
+) -> None:
+    async with repairing(role) as (ctx, driver, action):
+        action = replace(action, machine="i-1")
+        show(ctx, change(edits.machines(ctx.state, role, [action.host], id="i-1")))
+        with pytest.raises(StepFailed, match="no machine with"):
+            await repair_machine(action, ctx)
+        assert driver.deleted == ["i-1"]
+
+
+@pytest.mark.parametrize(
+    ("changes", "deleted"),
+    [([], ["cp-1"]), ([SERVES], []), ([edit(edits.api_server, "cp-1", version=OLD)], [])],
+)
+@virtual
+async def test_machine_that_an_earlier_attempt_shut_down_only_has_to_be_silent(
+    changes: list[Edit], deleted: list[str]
+) -> None:
+    async with repairing("control-plane") as (ctx, driver, action):
+        ctx.reach("retiring")
+        driver.before_gate = [UNCONFIRMED, *changes]
+        with pytest.raises(StepFailed):
+            await repair_machine(action, ctx)
+        assert driver.deleted == deleted
+
+
+@pytest.mark.parametrize(
+    ("role", "is_direct", "address"),
+    [
+        ("control-plane", True, "10.0.0.9"),
+        ("control-plane", False, ""),
+        ("etcd", False, "10.0.0.9"),
+    ],
+)
+@virtual
+async def test_other_successors_are_not_added_to_the_load_balancer_early(
+    role: GroupRole, is_direct: bool, address: str
+) -> None:
+    async with repairing(role) as (ctx, driver, action):
+        config, balancer = ctx.ports.config, SimpleNamespace()  # Any call fails the test.
+        config = replace(config, api=replace(config.api, direct=is_direct))
+        use(ctx, config=config, balancer=balancer)
+        perform_as(ctx, action, is_last=True)
+        new = edit(edits.machines, role, [action.host], id="new", outdated=False, address=address)
+        driver.afterward = [new, edit(replace, balancer=())]
+        with pytest.raises(StepFailed, match="no machine with"):
+            await repair_machine(action, ctx)
+
+
+ETCD_RESTART = RepairComponent(host="etcd-2", component="etcd", source="3.6.14", target="3.6.14")
+
+
+def start_shows(ctx: Context, state: ClusterState) -> None:
+    """Make the start of a component end in this state."""
+
+    async def start(*_: object, **__: object) -> None:
+        show(ctx, state)
+
+    use(ctx, runtime=SimpleNamespace(start=start, set_flags=returning(None)))
+
+
+@virtual
+async def test_etcd_member_that_cannot_have_a_quorum_yet_only_has_to_run() -> None:
+    async with step_context(small(etcd_version="3.6.14")) as ctx:
+        state = edits.etcd_down(ctx.state, "etcd-1")
+        state = edits.member(state, "etcd-3", healthy=False, endpoint="closed")
+        state = edits.installed(state, "etcd-3", "etcd", since=state.taken_at - 600)
+        start_shows(ctx, edits.member(state, "etcd-2", healthy=False))
+        show(ctx, edits.etcd_down(state, "etcd-2"))
+        assert await repair_component(ETCD_RESTART, ctx) == "etcd on etcd-2 runs 3.6.14."
+
+
+@virtual
+async def test_etcd_is_not_started_on_another_disk() -> None:
+    async with step_context(small(etcd_version="3.6.14")) as ctx:
+        show(ctx, edits.host(edits.etcd_down(ctx.state, "etcd-2"), "etcd-2", etcd_data="other"))
+        with pytest.raises(StepFailed, match="does not have its etcd data"):
+            await repair_component(ETCD_RESTART, ctx)
+
+
+@virtual
+async def test_kubelet_is_not_restarted_if_that_would_change_its_version() -> None:
+    async with step_context(small(kubeadm=True)) as ctx:
+        with_short_timeouts(ctx)
+        state = edits.installed(ctx.state, "cp-2", "kubelet", selected_version="1.36.1")
+        start_shows(ctx, edits.api_server(state, "cp-2", ready=False))
+        show(ctx, edits.api_server_down(state, "cp-2"))
+        with pytest.raises(StepFailed, match="did not become healthy either"):
+            await repair_component(RESTART, ctx)

@@ -33,6 +33,7 @@ DUPLICATE = [
         (None, [FULL], {"PAWL-H004": False}),
         (FINALIZED, [FULL, host("cp-1", reachable=False)], {}),
         (FINALIZED, [FULL, host("cp-1", group="g")], {}),
+        (FINALIZED, [host("worker-1", disk_free={"/": 0})], {}),
         (FINALIZED, [host("etcd-1", disk_free={"/": 0})], {}),
     ],
 )

@@ -186,3 +186,26 @@ def test_messages_name_the_violated_rule() -> None:
     assert skew.nodes_ahead_of_emulation(edits.api_server_down(cluster(), "cp-1")) == []
     unreadable = edits.api_server(cluster(), "cp-1", version="1.x", emulation_version="1.35")
     assert skew.nodes_ahead_of_emulation(unreadable) == []
+
+
+def test_own_address_is_the_local_api_server_of_a_systemd_unit_on_any_port() -> None:
+    own = {h.name: h.address for h in cluster().hosts}["cp-1"]
+    state = edits.host(cluster(), "cp-1", api_server_urls={"kube-scheduler": f"https://{own}:8443"})
+    assert skew.dependent_controllers("cp-1", state) == ["kube-scheduler"]
+    assert skew.dependent_controllers("cp-1", edits.host(cluster(), "cp-1", address="")) == []
+
+
+def test_unknown_hosts_and_controller_versions_are_skipped() -> None:
+    state = edits.controller(cluster(), "kube-scheduler", "cp-1", version=None)
+    assert skew.skew_violations(replace(state, hosts=())) == ()
+
+
+def test_node_without_a_host_is_matched_with_its_api_server_by_name() -> None:
+    state = edits.host(with_api(("1.37.0", ""), ("1.36.0", "")), "cp-1", group="g")
+    node = replace(state.nodes[0], name="cp-1", host="", kubelet="1.37.0", kube_proxy=None)
+    assert skew.skew_violations(replace(state, nodes=(node,))) == ()
+
+
+def test_kubelet_is_ahead_if_any_api_server_emulates_an_older_version() -> None:
+    state = with_node(with_api(("1.37.0", "1.36"), ("1.36.0", "1.35")), "1.37.0")
+    assert skew.nodes_ahead_of_emulation(state) == ["worker-1"]

@@ -140,3 +140,10 @@ def test_limit_recovers_if_at_most_a_quarter_of_the_pods_start_slowly(
         throttle.begin("a", start(expected=expected))
         throttle.finish("a", 10.0 if number < slow else 1.0)
     assert (throttle.allowed, throttle.why) == (allowed, "overload")
+
+
+def test_wait_names_the_reason_for_a_reduced_limit() -> None:
+    throttle = Throttle(2)
+    throttle.begin("a", PodStart(workload="a", since=0))
+    throttle.slow_down("the API server is busy", 0)
+    assert "(the API server is busy)" in str(throttle.start_blocker("b", 1, {}))

@@ -62,7 +62,7 @@ def find_repairs(state: ClusterState, target: Target) -> list[RepairComponent]:
             version = source  # Only its etcd is known to be broken.
         if version == source and not (is_consequence or it.stopped_by_pawl):
             continue
-        is_needed |= version != source and not (is_consequence or it.stopped_by_pawl)
+        is_needed |= not (is_consequence or it.stopped_by_pawl)
         # Ending the emulation of an older version would finalize an upgrade without its approval.
         emulated = minor_of(flags.emulated_minor(it.flags))
         emulate = str(emulated) if emulated and emulated < Minor.parse(version) else ""

@@ -60,7 +60,7 @@ def stop_blocker(state: ClusterState, host: str) -> str | None:
         )
     others = healthy_others(state, host)
     need = size(len(voters))
-    unhealthy = [m.name for m in voters if m.host != host and not m.healthy]
+    unhealthy = [m.name for m in voters if not m.healthy]
     if len(others) < need and not restart_causes_outage(state):
         return (
             f"only {len(others)} of {len(voters)} etcd voters besides {host} are healthy, and "

@@ -55,8 +55,10 @@ def disk_mismatch(ctx: Context, host: Host | None) -> str | None:
 
     Returns None if the disk matches or is unknown.
     """
-    expected = ctx.plan.source.disks.get(host.name, "") if host else ""
-    if not expected or host is None or host.etcd_data in (None, expected):
+    if host is None:
+        return None
+    expected = ctx.plan.source.disks.get(host.name)
+    if not expected or host.etcd_data in (None, expected):
         return None
     return "another data disk" if host.etcd_data else "an empty data disk"
 

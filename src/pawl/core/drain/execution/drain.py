@@ -541,20 +541,19 @@ async def evict(
     errors: list[PawlError | Interrupted] = []
 
     async def evict_one(pod: Pod) -> None:
-        target = f"{pod.namespace}/{pod.name}"
-        try:
-            async with (
-                ctx.drains.evictions,
-                gate.destructive(ctx, "evict", target, [can_move], on_host=False),
-            ):
-                answer = await ctx.ports.kube.evict(pod)
-                if not answer.ok:
-                    raise _EvictionRejected(answer)
-        except _EvictionRejected as refused:
-            answer = refused.answer
-        except (PawlError, Interrupted) as error:
-            errors.append(error)
-            return
+        async with ctx.drains.evictions:
+            try:
+                async with gate.destructive(
+                    ctx, "evict", f"{pod.namespace}/{pod.name}", [can_move], on_host=False
+                ):
+                    answer = await ctx.ports.kube.evict(pod)
+                    if not answer.ok:
+                        raise _EvictionRejected(answer)
+            except _EvictionRejected as refused:
+                answer = refused.answer
+            except (PawlError, Interrupted) as error:
+                errors.append(error)
+                return
         responses.append((pod, answer))
 
     async with anyio.create_task_group() as group:
