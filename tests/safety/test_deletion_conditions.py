@@ -130,7 +130,7 @@ successor = partial(edit, edits.machines, "default", [NEW])
         ([NO_NODES], [], {}, "unknown"),
         ([FOREIGN_NODES], [], {}, "unknown"),
         ([CORDONED, edit(edits.machines, "default", [OLD], id="other")], [], {}, "holds"),
-        ([node(OLD, host="")], [], {}, "retry"),
+        ([node(OLD, host="other")], [], {}, "retry"),
         ([DELETED], [], {}, "holds"),
         ([DELETED], [POD], {}, "fail"),
         ([NOT_READY], [], {}, "holds"),

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from pawl.app.check.release_data import load_addon_table
 from pawl.check.adapters.rollback import check_objects
-from pawl.check.inventory.facts import Container, InventoryFacts, Release, WorkloadFact
+from pawl.check.inventory.facts import Call, Container, InventoryFacts, Release, WorkloadFact
 from pawl.check.rollback.components import add_on_findings, new_settings
 from pawl.check.rollback.objects import ObjectCheck
 from pawl.check.rollback.versions import Downgrade, is_newer, runtime_config
@@ -198,7 +198,8 @@ def test_add_on_that_supports_both_versions_is_not_reported() -> None:
     versions = Version(1, 34, 3), Version(1, 33, 4)
     own = replace(proxy, name="b", containers=(replace(container, image="example.com/operator:1"),))
     unconstrained = Release(namespace="n", name="a", chart="c", version="1")
-    facts = InventoryFacts(workloads=(proxy, own), releases=(unconstrained,))
+    calls = (Call(user="system:serviceaccount:n:default", agent="a", count=1),)
+    facts = InventoryFacts(workloads=(proxy, own), releases=(unconstrained,), calls=calls)
     assert list(add_on_findings(facts, load_addon_table(()), *versions, ())) == []
 
 

@@ -85,7 +85,7 @@ def add_on_findings(
                     "B005", client.about, message, remedy, warn=then.verdict == "untested"
                 )
     skipped = {w.release for w in facts.workloads if f"{w.namespace}/{w.kind}/{w.name}" in reverted}
-    for release in (r for r in facts.releases if r.kube_version and r.key not in skipped):
+    for release in (r for r in facts.releases if r.key not in skipped):
         with suppress(ValueError):  # Helm cannot install a chart with an invalid constraint.
             constraint = Constraint(release.kube_version)
             if constraint.admits(new) and not constraint.admits(old):
