@@ -28,11 +28,16 @@ class Result(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Record(msgspec.Struct, forbid_unknown_fields=True):
-    """The commit and the UTC date at which a shard passed, and the upgrades that it measured."""
+    """The commit and the UTC date at which a shard passed, and the upgrades that it measured.
+
+    `codes` lists the finding codes that pawl reported in the lab tests
+    (tests/support/lab/finding_codes.py). It is None in records from before version 0.5.
+    """
 
     commit: str
     date: str
     results: list[Result]
+    codes: list[str] | None = None
 
 
 def tested_commit(checkout: Path) -> str | None:
@@ -51,7 +56,10 @@ def write_record(shard: str, commit: str, results: Path, directory: Path = RECOR
     """Record that a shard passed today, with the result files that its tests wrote to `results`."""
     files = sorted(results.glob("*.json"))
     measured = [msgspec.json.decode(file.read_bytes(), type=Result) for file in files]
-    record = msgspec.json.encode(Record(commit, datetime.now(UTC).date().isoformat(), measured))
+    reported = results / "codes"
+    codes = sorted(set(reported.read_text().split())) if reported.exists() else []
+    today = datetime.now(UTC).date().isoformat()
+    record = msgspec.json.encode(Record(commit, today, measured, codes))
     (directory / f"{shard}.json").write_bytes(msgspec.json.format(record) + b"\n")
 
 

@@ -17,6 +17,7 @@ import pytest
 from lab.versions import ETCD, KUBERNETES
 from support.lab.census import Census, Key, lost_objects, take_census
 from support.lab.fault_injection import Cluster, Writer
+from support.lab.finding_codes import record_codes
 from support.lab.forge import Forge
 from support.lab.immutable import ImmutableCluster
 from support.lab.machines import LabMaker
@@ -30,6 +31,7 @@ MACHINE_RESOURCES = ("nodes", "csinodes.storage.k8s.io")
 
 def output_of(job: subprocess.Popen[str], code: int = 0) -> str:
     text, _ = job.communicate()
+    record_codes(text)
     print(text, flush=True)
     assert job.returncode == code
     return text

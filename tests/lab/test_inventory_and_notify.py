@@ -22,6 +22,7 @@ from typing import Any
 import pytest
 import yaml
 
+from support.lab.finding_codes import record_codes
 from support.lab.scan_environment import STARTUP_TIMEOUT_SECONDS, ScanEnvironment, rig
 from support.notification_receivers import Mailbox, Posts, https, smtp
 from support.paths import ROOT
@@ -178,11 +179,13 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ScanEnvironmen
 
 
 def pawl(cluster: ScanEnvironment, *argv: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
+    done = subprocess.run(
         [sys.executable, "-m", "pawl", *argv],
         capture_output=True, text=True, check=False, cwd=cluster.directory, timeout=600,
         env={**os.environ, "PYTHONPATH": f"{ROOT}/src:{ROOT}"},
     )  # fmt: skip
+    record_codes(done.stdout + done.stderr)
+    return done
 
 
 def test_inventory_of_a_real_cluster(cluster: ScanEnvironment) -> None:

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 from pawl.check.scan.objects import LAST_APPLIED
+from support.lab.finding_codes import record_codes
 from support.lab.scan_environment import STARTUP_TIMEOUT_SECONDS, ScanEnvironment, rig
 from support.paths import ROOT
 
@@ -51,6 +52,7 @@ def scan(cluster: ScanEnvironment, *more: str, target: str = "1.37") -> tuple[in
         env={**os.environ, "PYTHONPATH": f"{ROOT}/src:{ROOT}"},
     )
     assert done.stdout, done.stderr
+    record_codes(done.stdout)
     report = json.loads(done.stdout)
     report["findings"] = [f for f in report["findings"] if not f["rule"].startswith("PAWL-U")]
     return done.returncode, report

@@ -15,6 +15,7 @@ from pawl.core.adapters.config import load_config
 from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.model.settings.config import Config
 from support.lab.fault_injection import QUICK, merged
+from support.lab.finding_codes import record_codes
 from support.lab.health import wait_until_healthy
 from support.lab.kubeadm import PROBES
 from support.lab.pawl_process import Pawl
@@ -25,6 +26,7 @@ def pawl(at: Path, *argv: str) -> str:
     command = [sys.executable, "-m", "pawl", *argv]
     done = subprocess.run(command, cwd=at, capture_output=True, text=True, check=False)
     assert done.returncode in (0, 1), done.stdout + done.stderr
+    record_codes(done.stdout + done.stderr)
     return done.stdout
 
 

@@ -36,6 +36,7 @@ from pawl.core.report.indicators import evaluate_indicators
 from pawl.core.report.measured import ProbeResults
 from pawl.core.verify.prober import process as prober
 from support.lab import journal_checks
+from support.lab.finding_codes import record_codes
 from support.lab.health import wait_until_healthy
 from support.versions import NEWEST, OLD_MINOR
 
@@ -97,6 +98,12 @@ class Pawl:
         return done.stdout
 
     def ended(self, *words: str) -> subprocess.CompletedProcess[str]:
+        done = self._execute(*words)
+        if words[:2] != ("check", "waive"):  # It only repeats the code that the test passed.
+            record_codes(done.stdout + done.stderr)
+        return done
+
+    def _execute(self, *words: str) -> subprocess.CompletedProcess[str]:
         argv = self.argv(*words)
         if any(words[: len(command)] == command for command in self._here):
             out, errors = io.StringIO(), io.StringIO()
@@ -171,9 +178,14 @@ class Pawl:
             self("check", "changelog", *self.minors, *acks, *ack_options)
             result = self.when_healthy(*command)
         assert result.returncode == 0, _describe_failure(words, result)
-        plan = json.loads(out.read_text())
-        self.digest, self.steps = str(plan["digest"]), plan["steps"]
+        self._select_plan(out)
         return self.digest
+
+    def _select_plan(self, file: Path) -> None:
+        plan = json.loads(file.read_text())
+        self.digest, self.steps = str(plan["digest"]), plan["steps"]
+        for finding in plan.get("findings", ()):  # The default output omits the minor findings.
+            record_codes(finding["code"])
 
     def waive_control_plane_skew(self) -> None:
         """Add the waiver that every minor upgrade of a control plane group needs."""
@@ -183,8 +195,7 @@ class Pawl:
         """Create a maintenance plan, and approve it."""
         out = self.config.parent / "maintenance.json"
         self("plan", *words, "--out", str(out))
-        plan = json.loads(out.read_text())
-        self.digest, self.steps = str(plan["digest"]), plan["steps"]
+        self._select_plan(out)
         self("approve", self.digest)
 
     def measured(self, *run: str) -> ProbeResults:
@@ -242,6 +253,7 @@ class PawlRun:
     def _read(self) -> None:
         assert self.process.stdout is not None
         for line in self.process.stdout:
+            record_codes(line)
             self._lines.put(line)
         self._lines.put(None)
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from shard_records import write_record
+import pytest
+from shard_records import read_records, write_record
 from support_table import ENTRIES, with_support_table
 from tiers import SHARDS
 
+from support.lab.finding_codes import record_codes
 from support.paths import ROOT
 
 README = (ROOT / "README.md").read_text()
@@ -42,6 +44,16 @@ def test_entry_is_untested_until_its_shard_has_a_record(tmp_path: Path) -> None:
     after = with_support_table(README, tmp_path)
     assert cells(after, "Tested") == ["[CRI-O](docs/reference/support.md#shard-kubeadm)"]
     assert "CRI-O" not in cells(after, "Untested")
+
+
+def test_record_lists_each_reported_finding_code_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TEST_RESULTS", str(tmp_path))
+    record_codes("PAWL-K001 release note a\nPAWL-K001 release note b\nPAWL-G008 control plane")
+    record_codes('{"code": "PAWL-K001"}')
+    write_record("kubeadm", "0123abcd", tmp_path, tmp_path)
+    assert read_records(tmp_path)["kubeadm"].codes == ["PAWL-G008", "PAWL-K001"]
 
 
 def test_shards_cover_only_entries_of_the_table() -> None:
