@@ -231,6 +231,7 @@ async def test_failed_eviction_does_not_cancel_concurrent_evictions() -> None:
         view=RunState,
         now=anyio.current_time,
         fence=SimpleNamespace(check=holds),
+        drains=SimpleNamespace(evictions=anyio.Semaphore(3)),
     )
     with pytest.raises(Unreachable):
         await evict(ctx, [pod("a"), pod("lost"), pod("b")], holds)
