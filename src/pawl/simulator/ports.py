@@ -36,6 +36,14 @@ OBSERVE = 0.3
 REFRESH = 0.1
 CONNECT_TIMEOUT_SECONDS = 5.0
 """The time until a client gives up on a machine that is powered off."""
+_PARTS: dict[StatePart, tuple[str, str]] = {
+    "machines": ("groups", "machines"),
+    "etcd": ("members", "etcd"),
+    "api": ("api_servers", "kube-apiserver"),
+    "nodes": ("nodes", "nodes"),
+    "balancer": ("balancer", "load balancer"),
+}
+"""The field of `ClusterState` that each part updates, and the prefix of its `Unread.source`."""
 
 
 class SimClock(SimPort):
@@ -86,14 +94,17 @@ class SimObserver(SimPort):
         parts: frozenset[StatePart] = ALL_PARTS,
         nodes: Collection[str] | None = None,
     ) -> ClusterState:
-        """Update the cluster state from the simulated cluster for the requested hosts only. The
-        other hosts, workloads and PDBs keep their stale values, as they do with a real cluster."""
+        """Update the cluster state from the simulated cluster for the requested hosts and parts
+        only. Everything else keeps its stale value, as it does with a real cluster."""
         world, offset = self._process.world, self._process.clock.offset
 
         def read() -> ClusterState:
             is_scoped = (hosts or nodes) and parts <= {"startup"}
             scoped = with_workers(world, offset, state, hosts, nodes or ()) if is_scoped else None
-            return scoped or self._refreshed(state, hosts)
+            if scoped:
+                return scoped
+            requested = parts | frozenset[StatePart]({"nodes"}) if nodes else parts
+            return _with_stale_parts(self._refreshed(state, hosts), state, requested)
 
         fresh = await self._observe_for(REFRESH, read)
         if nodes or parts & {"api", "nodes"}:
@@ -132,6 +143,25 @@ class SimObserver(SimPort):
                 for c in fresh.controllers
             ),
         )
+
+
+def _with_stale_parts(
+    fresh: ClusterState, previous: ClusterState, requested: frozenset[StatePart]
+) -> ClusterState:
+    """Return `fresh` with the previous values and read errors of the parts that were not read."""
+    stale = [_PARTS[part] for part in _PARTS if part not in requested]
+    sources = tuple(source for _, source in stale)
+    values = {field: getattr(previous, field) for field, _ in stale}
+    if "nodes" not in requested:  # The version of kube-proxy is read from the node's host.
+        values["nodes"] = tuple(
+            msgspec.structs.replace(node, kube_proxy=(fresh.node(node.name) or node).kube_proxy)
+            for node in previous.nodes
+        )
+    unread = (
+        *(u for u in fresh.unread if not u.source.startswith(sources)),
+        *(u for u in previous.unread if u.source.startswith(sources)),
+    )
+    return msgspec.structs.replace(fresh, unread=unread, **values)
 
 
 def _unlisted(member: EtcdMember) -> EtcdMember:
