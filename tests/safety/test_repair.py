@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from functools import partial
+from math import inf
 
 import pytest
 from msgspec.structs import replace
@@ -113,6 +114,20 @@ async def test_etcd_patch_is_reverted_without_a_member_list() -> None:
 @virtual
 async def test_upgrade_to_a_fixed_patch_release_ends_a_crash_loop(component: str) -> None:
     drill = await crashed(component, *CONTROL_PLANE)
+    assert await drill.pawl("upgrade --to 1.34.3 --etcd keep --yes") == 0
+    assert runs_everywhere(drill, "1.34.3")
+    assert drill.world.violations == []
+
+
+@pytest.mark.full
+@virtual
+async def test_upgrade_to_a_fixed_patch_release_repairs_unready_api_servers() -> None:
+    drill = await small_drill()
+    for name in CONTROL_PLANE:
+        drill.world.never_ready.add((f"{API}@{name}", NEW))
+        drill.world.excused.add(name)
+        drill.world.hosts[name].units[API].ready_at = inf
+    await drill.wait(120)
     assert await drill.pawl("upgrade --to 1.34.3 --etcd keep --yes") == 0
     assert runs_everywhere(drill, "1.34.3")
     assert drill.world.violations == []

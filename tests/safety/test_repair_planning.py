@@ -56,6 +56,7 @@ LOCAL_ETCD = installed(API, flags=("--etcd-servers=https://127.0.0.1:2379",))
 LOCAL_API = edit(edits.host, "cp-2", api_server_urls={SCHEDULER: "https://127.0.0.1:6443"})
 STOPPED = edit(edits.api_server_down, "cp-2")
 FLOOR = edit(edits.api_server, "cp-2", min_compatibility_version="1.36")
+FAILS_CHECK = edit(edits.balancer, "cp-1", check="down")
 API_BACK, ETCD_BACK = f"cp-1 {API} 1.36.1", "cp-1 etcd 3.6.13"
 
 
@@ -101,6 +102,10 @@ API_BACK, ETCD_BACK = f"cp-1 {API} 1.36.1", "cp-1 etcd 3.6.13"
         (replace(BACK, etcd="3.5.33"), [crash("etcd"), edit(replace, members=())], []),
         (FORWARD, [crash(API)], [f"cp-1 {API} 1.36.3"]),
         (FORWARD, [crash(API), installed(API, restarts=1)], []),
+        (FORWARD, [crash(API), installed(API, restarts=0, state="down")], []),
+        (FORWARD, [crash(API), installed(API, restarts=0, state="up")], []),
+        (FORWARD, [crash(API), installed(API, restarts=0, state="up"), FAILS_CHECK],
+         [f"cp-1 {API} 1.36.3"]),
         (replace(FORWARD, kubernetes="1.37.0"), [crash(API)], []),
         (replace(FORWARD, kubernetes="1.36.1"), [crash(API)], []),
     ],
@@ -110,6 +115,11 @@ def test_repair_changes_only_what_is_down_and_can_start(
 ) -> None:
     found = repair.find_repairs(edited(STATE, *changes), target)
     assert [f"{it.host} {it.component} {it.target}" for it in found] == expected
+
+
+def test_repair_leaves_out_the_skipped_hosts() -> None:
+    found = repair.find_repairs(crash(API, 1, 2)(STATE), BACK, skipped_hosts={"cp-1"})
+    assert [it.host for it in found] == ["cp-2"]
 
 
 @pytest.mark.parametrize(("release", "emulates"), [("1.36.1", "1.35"), ("1.35.0", "")])

@@ -142,6 +142,34 @@ async def test_patch_upgrade_is_the_likely_target_without_the_journal_and_the_ap
     assert first_advice(drill.out) == "rollback --to 1.34.1 --yes"
 
 
+@pytest.mark.parametrize("host", ["cp-1", full("cp-2"), full("cp-3")])
+@virtual
+async def test_full_disk_delays_only_the_repair_of_its_own_host(host: str) -> None:
+    drill = await small_drill()
+    drill.crash(API, *CONTROL_PLANE)
+    drill.world.hosts[host].disk_free = 0
+    await drill.wait(120)
+    await follow_advice(drill, ROLL_BACK, lambda: drill.versions(API).count(OLD) == 2)
+    assert f"disk / on {host}" in drill.out
+    drill.world.hosts[host].disk_free = 50_000_000_000
+    await follow_advice(drill, ROLL_BACK, lambda: runs_everywhere(drill))
+
+
+@virtual
+async def test_rollback_works_without_draining_if_the_load_balancer_is_unreadable() -> None:
+    drill = await small_drill()
+    drill.world.balancer_up = False
+    assert await drill.pawl(ROLL_BACK) == exit_codes.REFUSED
+    assert "`{kind: health}`" in " ".join(drill.out.split())
+    drill.settings["load_balancer"] = {"kind": "health"}
+    drill.settings["hosts"] = [
+        host for host in drill.settings["hosts"] if host["name"] != drill.world.balancer_host
+    ]
+    drill.world.has_balancer = False  # The simulator takes the kind from the cluster.
+    assert await drill.pawl(ROLL_BACK) == 0
+    assert runs_everywhere(drill)
+
+
 @virtual
 async def test_rollback_to_the_crashing_version_does_not_succeed() -> None:
     drill = await small_drill()

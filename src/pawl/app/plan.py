@@ -171,7 +171,7 @@ async def plan(
             skipped check.
         report: Receives the progress of binary downloads.
         keep: Whether to save the plan in the journal, so that it can be approved.
-        may_repair: Whether the plan may only repair crashing components (`Plan.is_repair`).
+        may_repair: Whether the plan may only repair components that are down (`Plan.is_repair`).
 
     Raises:
         Refused: No safe plan exists. The error lists every reason and how to fix it.
@@ -244,7 +244,7 @@ async def plan_with_state(
 async def _plan_repair(
     cluster: Cluster, goal: Goal, state: ClusterState, report: ProgressCallback
 ) -> Plan | None:
-    """Return the plan that moves crashing components to the goal's patch release, if any."""
+    """Return the plan that moves failing components to the goal's patch release, if any."""
     if not down_components.has_outage(state):
         return None
     newest = latest_patches_by_minor(known_releases(release_data_for(cluster.config))[0])

@@ -275,6 +275,8 @@ class SimRuntime(SimPort):
         checksums = {f.name: f.sha256 for f in files}
         lost = (host, component, version) in world.lost_images
         if found.staged.setdefault(component, {}).get(version) != checksums or lost:
+            if not found.disk_free:
+                raise StepFailed(f"{target} could not be staged: No space left on device")
             world.lost_images.discard((host, component, version))
             found.staged[component][version] = checksums
             world.changed("stage", target)

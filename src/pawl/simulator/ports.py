@@ -23,7 +23,7 @@ from pawl.core.ports.artifacts import Artifact, ArtifactFile, ProgressCallback, 
 from pawl.core.ports.etcd import Hash, MemberRevision, Snapshot
 from pawl.core.ports.hosts import CHECK_TTL_SECONDS
 from pawl.core.ports.lease import LeaseRecord
-from pawl.core.ports.observer import ALL_PARTS, Sample, StatePart
+from pawl.core.ports.observer import ALL_PARTS, SOURCE_PARTS, Sample, StatePart
 from pawl.simulator import watchdog
 from pawl.simulator.kubernetes.workloads import workload_facts
 from pawl.simulator.machine import SimHost
@@ -36,14 +36,14 @@ OBSERVE = 0.3
 REFRESH = 0.1
 CONNECT_TIMEOUT_SECONDS = 5.0
 """The time until a client gives up on a machine that is powered off."""
-_PARTS: dict[StatePart, tuple[str, str]] = {
-    "machines": ("groups", "machines"),
-    "etcd": ("members", "etcd"),
-    "api": ("api_servers", "kube-apiserver"),
-    "nodes": ("nodes", "nodes"),
-    "balancer": ("balancer", "load balancer"),
+_FIELDS: dict[StatePart, str] = {
+    "machines": "groups",
+    "etcd": "members",
+    "api": "api_servers",
+    "nodes": "nodes",
+    "balancer": "balancer",
 }
-"""The field of `ClusterState` that each part updates, and the prefix of its `Unread.source`."""
+"""The field of `ClusterState` that each part updates."""
 
 
 class SimClock(SimPort):
@@ -94,8 +94,11 @@ class SimObserver(SimPort):
         parts: frozenset[StatePart] = ALL_PARTS,
         nodes: Collection[str] | None = None,
     ) -> ClusterState:
-        """Update the cluster state from the simulated cluster for the requested hosts and parts
-        only. Everything else keeps its stale value, as it does with a real cluster."""
+        """Read the requested hosts and parts again. The other hosts and parts keep their values.
+
+        Unlike `LiveObserver`, it can update all nodes if `nodes` names only some, and it always
+        updates the machines of a group.
+        """
         world, offset = self._process.world, self._process.clock.offset
 
         def read() -> ClusterState:
@@ -149,9 +152,8 @@ def _with_stale_parts(
     fresh: ClusterState, previous: ClusterState, requested: frozenset[StatePart]
 ) -> ClusterState:
     """Return `fresh` with the previous values and read errors of the parts that were not read."""
-    stale = [_PARTS[part] for part in _PARTS if part not in requested]
-    sources = tuple(source for _, source in stale)
-    values = {field: getattr(previous, field) for field, _ in stale}
+    sources = tuple(source for source, part in SOURCE_PARTS.items() if part not in requested)
+    values = {name: getattr(previous, name) for p, name in _FIELDS.items() if p not in requested}
     if "nodes" not in requested:  # The version of kube-proxy is read from the node's host.
         values["nodes"] = tuple(
             msgspec.structs.replace(node, kube_proxy=(fresh.node(node.name) or node).kube_proxy)

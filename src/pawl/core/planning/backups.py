@@ -8,7 +8,7 @@ takes it. If the approval is delayed, `steps.backup.refresh_snapshot` takes a ne
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from pawl.core.model.actions import BackupEtcd, PointOfNoReturn
 from pawl.core.model.facts.cluster import ClusterState
@@ -16,11 +16,14 @@ from pawl.core.model.version import Version
 from pawl.core.planning.draft import Draft
 
 
-def back_up(draft: Draft, step: str, why: str, prefer: str = "") -> None:
-    """Add a step that takes an etcd snapshot, from the member on host `prefer` if it is healthy."""
+def back_up(
+    draft: Draft, step: str, why: str, prefer: str = "", avoid: Collection[str] = ()
+) -> None:
+    """Add a step that takes an etcd snapshot, from the member on host `prefer` if it is healthy.
+    The hosts in `avoid` are used only if no other member is healthy."""
     if not draft.state.etcd_access:  # PAWL-H052 reports this.
         return
-    host = _snapshot_host(draft.state, prefer)
+    host = _snapshot_host(draft.state, prefer, avoid)
     if not host:
         draft.refuse(
             "Cannot take a snapshot because no etcd member is healthy. Repair etcd first.", "P002"
@@ -33,12 +36,13 @@ def back_up(draft: Draft, step: str, why: str, prefer: str = "") -> None:
     )
 
 
-def _snapshot_host(state: ClusterState, prefer: str) -> str:
+def _snapshot_host(state: ClusterState, prefer: str, avoid: Collection[str]) -> str:
     """Return the host of the etcd member to take a snapshot from, or "" if no member is healthy.
 
     Unless `prefer` is healthy, choose a follower, which keeps the read load off the leader.
     """
-    healthy = sorted((m for m in state.voters if m.healthy), key=lambda m: (m.leader, m.host))
+    healthy = [m for m in state.voters if m.healthy]
+    healthy.sort(key=lambda m: (m.host in avoid, m.leader, m.host))
     if any(m.host == prefer for m in healthy):
         return prefer
     return healthy[0].host if healthy else ""

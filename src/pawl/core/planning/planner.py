@@ -317,7 +317,9 @@ def plan_repair(
         for action in (s.action for s in needed.steps if isinstance(s.action, StageBinaries)):
             repair.add_staging(draft, action)
     elif repairs := repair.find_repairs(state, target):
-        repair.add_repairs(draft, repairs)
+        # A full disk must not delay the other hosts. The next plan reports it.
+        with_space = repair.find_repairs(state, target, repair.full_hosts(draft))
+        repair.add_repairs(draft, with_space or repairs)
     elif kubelets := repair.find_kubelet_repairs(state, target):
         repair.add_kubelet_repairs(draft, kubelets)
     else:

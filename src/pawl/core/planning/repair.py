@@ -7,7 +7,7 @@ the version skew policy do not delay its repair.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -34,13 +34,16 @@ from pawl.core.planning.draft import Draft
 from pawl.core.planning.etcd import needs_downgrade
 from pawl.core.preflight import down_components as down
 from pawl.core.preflight import quorum, rollback_limits
+from pawl.core.preflight.checks.hosts import disk_blockers
 from pawl.core.preflight.deletions import runs_no_etcd
 from pawl.core.preflight.down_components import API_SERVER
 
 _SNAPSHOT_REASON = "Takes a snapshot before the old version changes any object."
 
 
-def find_repairs(state: ClusterState, target: Target) -> list[RepairComponent]:
+def find_repairs(
+    state: ClusterState, target: Target, skipped_hosts: Collection[str] = ()
+) -> list[RepairComponent]:
     """Return the repairs in their order, or [] if the target changes no component that is down."""
     state = projected = down.with_unlisted_members(state)
     # The first host gets its controllers before the second one gets its API server.
@@ -50,7 +53,7 @@ def find_repairs(state: ClusterState, target: Target) -> list[RepairComponent]:
     is_needed = False
     for host, name in places:
         it = state.installed(host, name)
-        if not (it.stopped_by_pawl or down.is_down(state, host, name)):
+        if host in skipped_hosts or not (it.stopped_by_pawl or down.is_down(state, host, name)):
             continue
         can_start = it.selected_version and (not it.pod or down.has_kubelet(state, host))
         if not can_start or down.lacks_dependency(projected, host, name):
@@ -85,9 +88,11 @@ def _replacement(state: ClusterState, target: Target, host: str, name: str) -> s
         return None
     installed = state.installed(host, name)
     current, wanted = Version.parse(installed.selected_version), Version.parse(release)
-    if not target.previous:  # Only a crash loop justifies an upgrade without its preflight checks.
+    if not target.previous:
+        # This upgrade has no preflight checks, so it excludes a component that someone stopped.
+        is_failing = installed.restarts >= down.CRASHES or installed.state == "up"
         is_patch = wanted > current and wanted.minor_line == current.minor_line
-        return release if is_patch and installed.restarts >= down.CRASHES else None
+        return release if is_patch and is_failing else None
     if wanted >= current or (name == API_SERVER and target.emulate):
         return None
     if name == "etcd":
@@ -268,12 +273,19 @@ def lowers_served_version(state: ClusterState, repairs: Sequence[Action]) -> boo
     return False
 
 
+def full_hosts(draft: Draft) -> set[str]:
+    """Return the hosts whose disks are too full for a binary or for a snapshot's test restore."""
+    state = draft.state
+    return {h.name for h in state.hosts if disk_blockers(h, state, draft.target, draft.config)}
+
+
 def add_repairs(draft: Draft, repairs: Sequence[RepairComponent]) -> None:
     """Add the steps of the repairs, and a snapshot before the old version can change any object."""
     needs_snapshot = lowers_served_version(draft.state, repairs)
     for action in repairs:
         if needs_snapshot and action.component == API_SERVER:
-            back_up(draft, f"control-plane/{action.target}/backup", _SNAPSHOT_REASON)
+            step = f"control-plane/{action.target}/backup"
+            back_up(draft, step, _SNAPSHOT_REASON, avoid=full_hosts(draft))
             needs_snapshot = False
         host, name = action.host, action.component
         if action.source != action.target:

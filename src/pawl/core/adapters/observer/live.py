@@ -54,7 +54,7 @@ from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.machines import ApiWorker, HostConfig, UnlistedHost
 from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.clock import Clock
-from pawl.core.ports.observer import ALL_PARTS, Sample, StatePart
+from pawl.core.ports.observer import ALL_PARTS, SOURCE_PARTS, Sample, StatePart
 from pawl.core.ports.shared_call import SharedCall
 
 T = TypeVar("T")
@@ -491,19 +491,11 @@ async def _unchanged(value: T) -> T:
 
 
 _SOURCES: dict[str, StatePart] = {
-    "machines": "machines",
-    "etcd": "etcd",
-    "kube-apiserver": "api",
-    "load balancer": "balancer",
-    "nodes": "nodes",
+    **SOURCE_PARTS,
     without_ssh.MIRROR_PODS: "nodes",
     "leases in kube-system": "nodes",
 }
-"""Maps the name prefix of each data source that can fail to the part of the cluster state that it
-provides, such as "nodes". A partial refresh uses it to decide which earlier errors to keep.
-
-Sources without a part (pods, PDBs, workloads and webhooks) are read only by `observe`.
-"""
+"""Sources without a part (pods, PDBs, workloads and webhooks) are read only by `observe`."""
 
 
 def _still_unread(

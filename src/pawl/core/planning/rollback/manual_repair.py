@@ -17,7 +17,8 @@ from pawl.core.preflight.excluded_workers import Exclusion
 
 
 def instructions(state: ClusterState, target: Target) -> Iterator[str]:
-    """Yield the remedy for each lost host, and for each component that the target cannot repair."""
+    """Yield the remedy for each lost host, for an unreadable load balancer, and for each component
+    that the target cannot repair."""
     if can_repair(state, target):
         options = Target(kubernetes=target.kubernetes, etcd=target.etcd).options
         yield f"The control plane is broken. To roll it back too:\n    pawl rollback {options}"
@@ -30,6 +31,12 @@ def instructions(state: ClusterState, target: Target) -> Iterator[str]:
                 f"Restore SSH access to {host.name}, or power it off. pawl skips it once its node "
                 "is NotReady."
             )
+    if any(unread.source == "load balancer" for unread in state.unread):
+        yield (
+            "Restore pawl's access to the load balancer. Alternatively, replace `load_balancer` in "
+            "pawl.yaml with `{kind: health}`, and remove the load balancer from `hosts`. pawl then "
+            "restarts the API servers without draining them, so some requests can fail."
+        )
     stalled = [host.name for host in state.hosts if down.lacks_kubelet(state, host.name)]
     if stalled:
         kubelet = state.installed(stalled[0], "kubelet")
