@@ -31,8 +31,7 @@ GAPS = {
     "etcd": "The downgrade to 3.4 is only simulated in machine groups. The link check has run with "
     "three members of 3.4 to 3.6.",
     "Rollbacks": "Kubespray and systemd units after finalization, and the manual restore without "
-    "SSH, are untested. The repair of etcd, systemd units and machine groups is only simulated. "
-    "The tests of the `rescue` shard have passed only in separate runs.",
+    "SSH, are untested. The repair of etcd, systemd units and machine groups is only simulated.",
     "Installers": "The Kubespray test (2.31) omits Calico, IPVS, NodeLocal DNSCache, dedicated "
     "etcd hosts, a later `upgrade-cluster.yml` and `etcd_binary_checksum`. Systemd units with etcd "
     "on plain HTTP are untested.",
