@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.rollback_planning import plan_for_target
+from pawl.cli import exit_codes
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.add_ons import KUBE_PROXY
@@ -131,6 +132,17 @@ async def test_upgrade_to_a_fixed_patch_release_repairs_unready_api_servers() ->
     assert await drill.pawl("upgrade --to 1.34.3 --etcd keep --yes") == 0
     assert runs_everywhere(drill, "1.34.3")
     assert drill.world.violations == []
+
+
+@virtual
+async def test_status_and_plan_name_the_crashing_version_and_lead_to_its_repair() -> None:
+    drill = await crashed(API, *CONTROL_PLANE)
+    for line in ("status", "plan --to 1.35"):
+        assert await drill.pawl(line) == exit_codes.INCOMPLETE
+        output = " ".join(drill.out.split())
+        assert f"{API} {NEW} is in a crash loop on cp-1, cp-2, cp-3." in output
+        assert "`pawl rollback`" in output
+        assert "firewall" not in output
 
 
 @virtual

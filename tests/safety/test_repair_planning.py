@@ -17,6 +17,7 @@ from pawl.core.model.upgrade_record import PreviousVersions, TemplateChange
 from pawl.core.planning import repair
 from pawl.core.planning.draft import Draft
 from pawl.core.preflight.down_components import API_SERVER as API
+from pawl.core.preflight.down_components import describe_outage
 from pawl.simulator.cluster import SimCluster
 from support.cluster_states import TAKEN_AT, cluster, config
 from support.sim.groups import grouped
@@ -115,6 +116,20 @@ def test_repair_changes_only_what_is_down_and_can_start(
 ) -> None:
     found = repair.find_repairs(edited(STATE, *changes), target)
     assert [f"{it.host} {it.component} {it.target}" for it in found] == expected
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ([], ""),
+        ([STOPPED], ""),
+        ([crash(API, 1, 2)], f"{API} 1.36.2 is in a crash loop on cp-1, cp-2"),
+        ([crash(API), installed(API, state="down")], f"{API} 1.36.2 is down on cp-1"),
+        ([crash(API), LOCAL_ETCD, edit(edits.member, "cp-1", healthy=False)], ""),
+    ],
+)
+def test_outage_is_described_by_its_cause(changes: list[Edit], expected: str) -> None:
+    assert (describe_outage(edited(STATE, *changes)) or "").partition(". ")[0] == expected
 
 
 def test_repair_leaves_out_the_skipped_hosts() -> None:

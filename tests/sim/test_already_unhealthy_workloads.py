@@ -88,6 +88,16 @@ async def test_job_that_cannot_pull_its_image_is_evicted() -> None:
 
 
 @virtual
+async def test_unready_mirror_pod_is_not_a_degraded_workload() -> None:
+    cluster = with_workloads()
+    cluster.world.pods.pods["static"] = SimPod(
+        "dev", "proxy-worker-2", "static", "worker-2", "Static/proxy-worker-2", inf
+    )
+    plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
+    assert [f.code for f in plan.findings if "proxy-worker-2" in f.subject] == []
+
+
+@virtual
 async def test_lived_in_cluster_needs_one_waiver_and_its_run_completes() -> None:
     cluster = with_workloads(
         Deployment("dev", "abandoned", replicas=1, starts=inf),

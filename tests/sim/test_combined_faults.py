@@ -171,6 +171,19 @@ async def test_rollback_works_without_draining_if_the_load_balancer_is_unreadabl
 
 
 @virtual
+async def test_both_plans_of_a_repair_start_from_the_crashing_version() -> None:
+    drill = await small_drill()
+    drill.crash(API, *CONTROL_PLANE)
+    await drill.wait(120)
+    await drill.pawl("status")
+    assert f"{API} cp-1, cp-2, cp-3: not ready" in drill.out
+    await follow_advice(drill, ROLL_BACK, lambda: runs_everywhere(drill))
+    assert drill.out.count(f"Kubernetes {NEW} -> {OLD}") == 2
+    report = " ".join(drill.out.rpartition("For details")[2].split())
+    assert f"{API} on cp-3 recovered during the preceding repair" in report
+
+
+@virtual
 async def test_rollback_to_the_crashing_version_does_not_succeed() -> None:
     drill = await small_drill()
     drill.crash(MANAGER, *CONTROL_PLANE)

@@ -8,6 +8,7 @@ import tarfile
 from contextlib import AbstractContextManager, redirect_stderr, redirect_stdout
 from itertools import pairwise
 from pathlib import Path
+from typing import Any
 
 import anyio
 import pytest
@@ -190,6 +191,20 @@ async def test_run_continues_when_its_debug_log_cannot_be_written(tmp_path: Path
     result, _, err = await run_with_output(cluster, session_in(cluster, tmp_path), ETCD)
     assert result.done
     assert "cannot write the debug log" in err.getvalue()
+
+
+@virtual
+async def test_support_bundle_names_the_empty_log_of_a_crashing_component(tmp_path: Path) -> None:
+    class WithoutLogs:
+        async def component_log(self, host: str, component: str) -> str:
+            return ""
+
+    cluster = SimCluster(policy=POLICY, workers=1)
+    cluster.world.crash_loop(cluster.world.hosts["cp-1"], "kube-apiserver")
+    session: Any = session_in(cluster, tmp_path)
+    session.hosts = WithoutLogs()
+    bundle = await collect(session)
+    assert bundle.errors == ["log of kube-apiserver on cp-1: it is empty or missing"]
 
 
 @virtual

@@ -131,6 +131,8 @@ async def _add_live_data(bundle: SupportBundle, cluster: Cluster) -> None:
             for component in components[host]:
                 if text := await cluster.hosts.component_log(host, component):
                     bundle.add_text(f"hosts/{quote(host, safe='')}.{component}.log", text)
+                elif state and state.installed(host, component).state not in ("up", ""):
+                    bundle.errors.append(f"log of {component} on {host}: it is empty or missing")
 
     await gather(add_logs, list(components)[:MAX_HOSTS])
     if len(components) > MAX_HOSTS:

@@ -22,6 +22,7 @@ from pawl.cli.command_list import SUBCOMMANDS, print_overview
 from pawl.core.model.environment import SUDO_PASSWORD_VARIABLE
 from pawl.core.model.errors import Busy, ConfigError, Fenced, PawlError, Refused, Unreachable
 from pawl.output import terminal
+from pawl.output.wrapping import print_error
 
 if TYPE_CHECKING:
     from cyclopts import CycloptsError
@@ -132,7 +133,7 @@ def _run(args: list[str], dispatch: Callable[[list[str]], object]) -> None:
         sys.stdout.flush()  # flush now, so that a full disk can still be reported
     except PawlError as error:
         if str(error):
-            print("pawl: " + _UNINDENTED_LINE.sub("\n  ", str(error)), file=sys.stderr)
+            print_error("pawl: " + _UNINDENTED_LINE.sub("\n  ", str(error)))
         sys.exit(exit_code(error))
     except KeyboardInterrupt as stopped:
         signal.setitimer(signal.ITIMER_REAL, 0)

@@ -22,6 +22,7 @@ from pawl.core.model.similar_findings import merge_unread
 from pawl.core.planning.early_emulation import next_steps
 from pawl.core.preflight import skew
 from pawl.core.preflight.access_gaps import access_gaps
+from pawl.core.preflight.down_components import describe_outage
 from pawl.output.paragraph import Paragraph
 
 DAY = 86400.0
@@ -43,7 +44,7 @@ def render(
     parts += ["", title] if run else [title]
     if found := [*problems(state, config.policy.limits)]:
         parts += ["", Text("Problems", "bold")]
-        parts += [Paragraph(f"{subject}: {text}", "red") for subject, text in found]
+        parts += [Paragraph(line, "red") for line in _grouped(found)]
     summarized = _summarized_nodes(state, {subject for subject, _ in found})
     parts += [part for t in _layers(state, summarized) if t.row_count for part in ("", t)]
     if gaps := [Paragraph(str(gap), "dim") for gap in access_gaps(state, config)]:
@@ -51,8 +52,20 @@ def render(
     return parts
 
 
+def _grouped(found: Sequence[tuple[str, str]]) -> list[str]:
+    """Return one line for the objects of one kind that have exactly the same problem."""
+    names: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for subject, text in found:
+        kind, _, name = subject.rpartition(" ")
+        names[kind, text].append(name)
+    return [f"{kind} {', '.join(each)}: {text}".lstrip() for (kind, text), each in names.items()]
+
+
 def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, str]]:
-    """Yield (object, description) for each problem: unreadable sources, then unhealthy objects."""
+    """Yield (object, description) for each problem: the cause of an outage, unreadable sources,
+    and then unhealthy objects."""
+    if outage := describe_outage(state):
+        yield "control plane", outage
     for source, problem_text in merge_unread(state.unread):
         yield source, f"could not be read: {problem_text}"
     for m in state.members:

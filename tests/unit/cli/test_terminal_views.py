@@ -11,7 +11,7 @@ from rich.console import Console
 
 from pawl import __version__
 from pawl.cli.command_list import SUBCOMMANDS
-from pawl.cli.commands.plan import format_plan, print_plan, wrap
+from pawl.cli.commands.plan import format_plan, print_plan
 from pawl.cli.main import main
 from pawl.core.model.actions import StageBinaries
 from pawl.core.model.events import StepDone, StepFailed, StepStarted
@@ -22,6 +22,7 @@ from pawl.core.planning import overview
 from pawl.core.release_data.known_problems import KUBERNETES, fixed_release
 from pawl.output.live import LiveView
 from pawl.output.markdown import print_markdown
+from pawl.output.wrapping import wrap, wrap_sentences
 from pawl.simulator.checksums import plan_with_checksums
 from support.cluster_states import cluster, config
 
@@ -157,6 +158,13 @@ def test_narrow_markdown_table_keeps_names_whole(monkeypatch: pytest.MonkeyPatch
     names = ("pawl-lab/StatefulSet/redis", "nodes/1.31.4/web/replace/i-d954abf5ee7c6408d")
     print_markdown(f"| application | step |\n| --- | --- |\n| {' | '.join(names)} |\n")
     assert [name for name in names if name not in terminal.getvalue()] == []
+
+
+def test_refusal_wraps_its_sentences_but_not_its_commands() -> None:
+    command = "    pawl check waive PAWL-B006 'objects of Kubernetes 1.34' --reason TEXT"
+    message = f"  - To accept the risks of PAWL-B006:\n{command}"
+    expected = ["  - To accept the risks of", "    PAWL-B006:", command]
+    assert wrap_sentences(message, 30).splitlines() == expected
 
 
 def test_wrapping_keeps_commands_on_one_line() -> None:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import json
-import re
 import sys
-import textwrap
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -26,6 +24,7 @@ from pawl.core.model.settings.hooks import RebootPolicy
 from pawl.core.planning import overview, render
 from pawl.core.planning.kubectl import kubectl_advice
 from pawl.output import terminal
+from pawl.output.wrapping import print_error, wrap
 
 if TYPE_CHECKING:
     from pawl.app.plan import Goal
@@ -71,12 +70,6 @@ UNAVAILABLE_DATA_CODES = {
     f"PAWL-{c}" for c in ("H001", "H002", "U012", "W000", "S000", "A000", "K002", "K003")
 }
 """Codes of the findings that report a data source that could not be read."""
-MAX_TEXT_WIDTH = 110
-_CODE_SPAN = re.compile(r"`[^`]*`")
-_NO_BREAK = "\N{NO-BREAK SPACE}"
-_LABEL = re.compile(r" +(?:(?:\S+(?: \S+){0,3} {2,}){3}|\S+(?: \S+)? {2,}|- )?")
-"""Matches the indentation at the start of a line, and its label or the first three cells of a
-table row. Wrapped text is indented past them."""
 
 
 def format_plan(plan: Plan, output: Output, *, details: bool = False) -> str:
@@ -114,20 +107,6 @@ def _style(line: str) -> str:
     ):
         return "bold"
     return "green" if bare.startswith("rollback ") else ""
-
-
-def wrap(line: str, width: int) -> str:
-    """Wrap a line with a hanging indent, without breaking names or commands in backticks."""
-    label = _LABEL.match(line)
-    protected = _CODE_SPAN.sub(lambda span: span[0].replace(" ", _NO_BREAK), line)
-    wrapped = textwrap.fill(
-        protected,
-        min(width, MAX_TEXT_WIDTH),
-        subsequent_indent=" " * (label.end() if label else 2),
-        break_long_words=False,
-        break_on_hyphens=False,
-    )
-    return wrapped.replace(_NO_BREAK, " ")
 
 
 def print_plan(plan: Plan, output: Output, *, details: bool = False) -> bool:
@@ -373,7 +352,7 @@ def print_refusal(refused: Refused, output: Output) -> int:
         print("Refused; nothing was changed. Reasons:", file=sys.stderr)
         merged = similar_findings.merge_reasons(refused.reasons)
         for reason in merged:
-            print(f"  - {reason}", file=sys.stderr)
+            print_error(f"  - {reason}")
         if len(merged) < len(refused.reasons):
             print("To list every affected object, add -o json.", file=sys.stderr)
     return refusal_code(refused)

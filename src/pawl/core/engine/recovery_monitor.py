@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from math import inf
 
 from pawl.core.engine.run_journal import read_run_outline
 from pawl.core.engine.run_scope import RunScope
@@ -36,6 +37,7 @@ class RecoveryMonitor:
         # If the API is down at first, the applications are read only after its repair.
         self._has_read_applications = bool(of_type(events, BaselineChanged))
         self._unread_probes = set[str]()
+        self._last_restart_at = -inf
         if not of_type(events, StepStarted):  # A step can leave a component stopped.
             services = run.ports.config.probes.services
             self._unread_probes = {f"{probes.PREFIX}{service.name}" for service in services}
@@ -63,12 +65,13 @@ class RecoveryMonitor:
         """Journal the changes of the components that were down."""
         cluster, steps = self._run.cluster.state, self._run.live.steps.values()
         health = component_health(cluster)
-        is_restarting = any(not step.action.NON_DISRUPTIVE for step in steps)
+        if any(not step.action.NON_DISRUPTIVE for step in steps):
+            self._last_restart_at = self._run.ports.clock.now()
+        # Just after a step, the latest state can still show its planned restart.
+        has_failed = cluster.taken_at > self._last_restart_at
         for subject in [r.subject for r in self._recoveries.records.values() if r.is_component]:
             if subject in health:
-                state = Availability(
-                    desired=1, healthy=health[subject], has_failed=not is_restarting
-                )
+                state = Availability(desired=1, healthy=health[subject], has_failed=has_failed)
                 self._update(subject, state)
             elif cluster.complete or (cluster.nodes and subject.startswith("kubelet ")):
                 self._update(subject, Availability())

@@ -103,7 +103,7 @@ def format_blockers(blockers: Sequence[Finding]) -> list[str]:
         messages.append("\n    ".join([*merge_reasons(lines), remedy]))
     if waivable := [each for each in blockers if is_waivable(each.code)]:
         codes = ", ".join(dict.fromkeys(each.code for each in waivable))
-        messages.append(f"To accept the risks of {codes} instead:\n    {_waive_command(waivable)}")
+        messages.append(f"To accept the risks of {codes}:\n    {_waive_command(waivable)}")
     return messages
 
 

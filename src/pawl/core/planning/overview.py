@@ -47,7 +47,8 @@ def text(plan: Plan) -> str:
 def key_facts(plan: Plan, *, details: bool = False) -> list[tuple[str, str]]:
     """Return the plan's figures as (label, value). `details` adds those that need no decision."""
     outages = [render.api_downtime(plan)] if plan.api_outages else []
-    outages = [*outages, *render.client_downtime(plan)] or ["none expected"]
+    none = "no additional downtime expected" if plan.is_repair else "none expected"
+    outages = [*outages, *render.client_downtime(plan)] or [none]
     facts = [("Duration", render.duration(plan))]
     facts += (("" if i else "API downtime", line) for i, line in enumerate(outages))
     predicted = (d for d in plan.downtime if d.is_predicted)

@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
-from pawl.core.model.actions import ReplaceMachine, StageImages, UpgradeAddOns
+from pawl.core.model.actions import (
+    RepairComponent,
+    ReplaceMachine,
+    StageImages,
+    UpgradeAddOns,
+    UpgradeNode,
+)
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.core.model.facts.cluster import ClusterState
@@ -31,11 +37,23 @@ def installed_releases(plan: Plan) -> set[tuple[str, str]]:
 def describe_path(plan: Plan, component: str, target: str) -> str:
     """Describe the releases that a component passes through, such as "3.6.8 -> 3.6.11 -> 3.7.0"."""
     running = plan.source.versions.get(component, ())
+    if set(running) <= {target}:  # It is down, or a repair has already changed it.
+        running = tuple(sorted(_replaced_releases(plan, component) - {target})) or running
     passed = {version for name, version in installed_releases(plan) if name == component}
     # A stored plan is displayed before it is verified, so its versions may be invalid.
     valid = set(filter(None, map(parse_reported_version, passed)))
     between = sorted(valid - {*running, target}, key=Version.parse, reverse=plan.is_rollback)
     return " -> ".join((", ".join(running) or "unknown", *between, target))
+
+
+def _replaced_releases(plan: Plan, component: str) -> set[str]:
+    """Return the releases that a repair, or the rollback of the nodes, replaces."""
+    actions = [step.action for step in plan.steps]
+    repairs = [a for a in actions if isinstance(a, RepairComponent)]
+    found = {a.source for a in repairs if a.component == component}
+    if plan.is_rollback and component != "etcd":
+        found |= {a.source for a in actions if isinstance(a, UpgradeNode)}
+    return found
 
 
 def plan_images(plan: Plan) -> list[str]:

@@ -314,7 +314,10 @@ def warnings(state: ClusterState, actions: Sequence[Action]) -> list[Finding]:
         message = f"is down with version {it.source}, and changes to {it.target}."
         if lowers_served_version(state, [it]):
             message += " Newer nodes violate the version skew policy until they are rolled back."
-        remedy = "This plan only repairs the control plane. The rest is planned afterward."
+        remedy = (
+            "This plan only repairs the control plane. A rollback then continues to its target "
+            "without another approval, and may drain nodes."
+        )
         subject = Subject(
             it.component if isinstance(it, RepairComponent) else it.role, host=it.host
         )

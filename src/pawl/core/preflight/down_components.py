@@ -176,3 +176,22 @@ def describe_crash_loop(state: ClusterState, *, everywhere: bool = False) -> str
         if crashing and (crashing == hosts or not everywhere):
             return f"{component} is in a crash loop on {abbreviate(crashing)}."
     return None
+
+
+def describe_outage(state: ClusterState) -> str | None:
+    """Describe the first outage that no other one explains, and its remedy, or return None."""
+    for component in COMPONENTS:
+        hosts = [
+            host
+            for host in hosts_of(state, component)
+            if is_down(state, host, component) and not lacks_dependency(state, host, component)
+        ]
+        if hosts:
+            it = state.installed(hosts[0], component)
+            problem = "in a crash loop" if is_crashing(state, hosts[0], component) else "down"
+            return (
+                f"{component} {it.version} is {problem} on {abbreviate(hosts)}. Check "
+                f"{it.log_hint} on {hosts[0]}. If an upgrade caused this, preview the repair with "
+                "`pawl rollback`."
+            )
+    return None

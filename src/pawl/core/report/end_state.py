@@ -32,8 +32,11 @@ MAX_NAMED = 8
 
 def describe_recoveries(records: Iterable[Recovery], start: float) -> list[str]:
     """Return a sentence for each subject that was down at the Unix time `start`, worst first."""
-    sentences = []
+    sentences, repaired = [], []
     for record in sorted(records, key=lambda r: (not r.is_unresolved, r.status == "down")):
+        if record.status == "recovered" and (record.at or start) < start:
+            repaired.append(record.subject)
+            continue
         if record.status != "down":
             verb = "recovered" if record.status == "recovered" else "was replaced or removed"
             result = f"{verb} after {format_duration(max(0.0, (record.at or start) - start))}"
@@ -46,6 +49,8 @@ def describe_recoveries(records: Iterable[Recovery], start: float) -> list[str]:
         else:
             result = "is still down"
         sentences.append(f"{record.subject} {result}.")
+    if repaired:
+        sentences.append(f"{abbreviate(repaired, 4)} recovered during the preceding repair.")
     return sentences
 
 

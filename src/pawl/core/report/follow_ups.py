@@ -160,7 +160,8 @@ def _after_completion(plan: Plan, layout: LayoutConfig) -> Iterator[str]:
         versions = " and ".join(f"{name} {version}" for name, version in plan.releases.items())
         versions = versions.replace("kubernetes", "Kubernetes")
         sources = "your configuration management and machine images"
-        yield f"Record {versions} in {sources}, so that the previous versions are not reinstalled."
+        others = "newer" if plan.is_rollback else "previous"
+        yield f"Record {versions} in {sources}, so that the {others} versions are not reinstalled."
     lasting = (
         (f"{f.code} {f.subject}", f"{f.message} {f.remedy}")
         for f in plan.findings

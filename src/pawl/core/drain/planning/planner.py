@@ -39,6 +39,7 @@ from pawl.core.drain.planning.scheduler.place_pods import (
 from pawl.core.drain.planning.scheduler.placement import SchedulerSimulation
 from pawl.core.drain.planning.scope import MoveScope
 from pawl.core.drain.planning.webhooks import webhook_obstacles
+from pawl.core.formats.workloads.collector import BARE, STATIC
 from pawl.core.model.facts.markers import CORDON
 from pawl.core.model.findings import Severity, Subject
 from pawl.core.model.kube.facts import Controller, Node, Pod, Workloads
@@ -167,7 +168,8 @@ def _plan(
 def _degraded(scope: MoveScope, workloads: Iterable[str]) -> Iterable[Obstacle]:
     """Yield a warning for each workload that has pods that are missing or not Ready.
 
-    The pods of a Job need not be Ready, so a Job counts only if none of its pods can run.
+    The pods of a Job need not be Ready, so a Job counts only if none of its pods can run. A
+    mirror pod can be stale for a minute after a restart, and no drain moves it.
     """
     for key in workloads:
         pods = scope.all_pods[key]
@@ -177,7 +179,7 @@ def _degraded(scope: MoveScope, workloads: Iterable[str]) -> Iterable[Obstacle]:
         desired = max(ready + len(unready), scope.controllers[key].replicas if is_scaled else 0)
         if (
             ready == desired
-            or kind == "Pod"
+            or kind in (BARE, STATIC)
             or (
                 runs_to_completion(scope.controllers[key], pods)
                 and not all(p.waiting for p in pods)

@@ -1,0 +1,43 @@
+"""Wrap plain text for a terminal, without breaking the commands in it."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import sys
+import textwrap
+
+MAX_TEXT_WIDTH = 110
+_CODE_SPAN = re.compile(r"`[^`]*`")
+_SENTENCE = re.compile(r"\S[.:]$")
+_NO_BREAK = "\N{NO-BREAK SPACE}"
+_LABEL = re.compile(r" +(?:(?:\S+(?: \S+){0,3} {2,}){3}|\S+(?: \S+)? {2,}|- )?")
+"""Matches the indentation at the start of a line, and its label or the first three cells of a
+table row. Wrapped text is indented past them."""
+
+
+def wrap(line: str, width: int) -> str:
+    """Wrap a line with a hanging indent, without breaking names or commands in backticks."""
+    label = _LABEL.match(line)
+    protected = _CODE_SPAN.sub(lambda span: span[0].replace(" ", _NO_BREAK), line)
+    wrapped = textwrap.fill(
+        protected,
+        min(width, MAX_TEXT_WIDTH),
+        subsequent_indent=" " * (label.end() if label else 2),
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+    return wrapped.replace(_NO_BREAK, " ")
+
+
+def wrap_sentences(message: str, width: int) -> str:
+    """Wrap the lines that end a sentence. The others can be commands, settings or log lines."""
+    lines = message.split("\n")
+    return "\n".join(wrap(line, width) if _SENTENCE.search(line) else line for line in lines)
+
+
+def print_error(message: str) -> None:
+    """Print a message on standard error, and wrap it if that is a terminal."""
+    if sys.stderr.isatty():
+        message = wrap_sentences(message, shutil.get_terminal_size().columns)
+    print(message, file=sys.stderr)
