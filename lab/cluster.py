@@ -38,6 +38,7 @@ from lab.store import LabDir, default_root, labs, write
 from pawl.core.adapters.files import flock
 from pawl.core.model.errors import Refused
 from pawl.core.model.plural import counted
+from pawl.core.model.version import Minor
 from pawl.core.ports.artifacts import Artifact
 
 T = TypeVar("T")
@@ -357,7 +358,7 @@ class Lab:
 
     def _install_cloud_controller(self, prober: Prober, balancer: str) -> None:
         cloud_controller.publish_images(Path(f"/proc/{self.machine('mirror').leader()}/root"))
-        minor = prober.lab.versions["kubernetes"].rpartition(".")[0]
+        minor = str(Minor.parse(prober.lab.versions["kubernetes"]))
         items = cloud_controller.objects(prober.lab, account.Account(self.dir), minor)
         self._apply(prober, balancer, items)
 

@@ -11,6 +11,7 @@ from lab.kubeadm import packages
 from lab.kubeadm.mirror import ROOT
 from lab.machines import image
 from lab.shell import run
+from pawl.core.model.version import Minor
 from pawl.core.ports.artifacts import ArtifactFile
 
 _APT = (
@@ -28,7 +29,7 @@ def build(
     Packages come from the image `mirror`. `programs` are additional binaries that no package
     provides.
     """
-    minor = version.rpartition(".")[0]
+    minor = str(Minor.parse(version))
     source = mirror / ROOT / packages.repository(minor) / "amd64"
     script = Path(str(resources.files("lab.kubeadm") / "install.sh"))
 

@@ -13,6 +13,7 @@ from lab.machines.go_runtime import GOGC
 from lab.shell import run
 from lab.spec import LabSpec
 from pawl.core.model.settings.layout import CONTROL_PLANE
+from pawl.core.model.version import Minor
 from pawl.core.ports.artifacts import Artifact
 
 ROOT = "srv/mirror"
@@ -63,7 +64,7 @@ def build(cache: Path, fetch: Callable[[str, str], Artifact], lab: LabSpec, arch
         for version in lab.releases:
             files = (*artifacts["kubernetes", version].files, *artifacts["kubeadm", version].files)
             binaries = {file.name: file.path for file in files}
-            minor = version.rpartition(".")[0]
+            minor = str(Minor.parse(version))
             # Upstream's repositories each have only the cri-tools of their own minor version.
             cri_tools = [("crictl", f"{minor}.0", crictl.file("crictl").path)] if crictl else []
             repository = repositories.setdefault(minor, cri_tools)

@@ -83,8 +83,8 @@ def repository(minor: str) -> str:
 
 
 def revision(version: str) -> str:
-    """Return apt's version of a release: "1.36.0-1.1"."""
-    return f"{version}-1.1"
+    """Return apt's version of a release: "1.36.0-1.1", or "1.38.0~rc.0-1.1"."""
+    return f"{version.replace('-', '~')}-1.1"
 
 
 def publish(root: Path, minor: str, binaries: Iterable[Binary]) -> None:

@@ -11,6 +11,7 @@ from rolling_upgrade import ssh_of
 
 from pawl.core.adapters.config import load_config
 from pawl.core.model.settings.machines import HostConfig
+from pawl.core.model.version import Minor
 
 KUBECTL = "kubectl --kubeconfig=/etc/kubernetes/admin.conf"
 IGNORE_PREFLIGHT_FLAG = "--ignore-preflight-errors=SystemVerification"
@@ -56,7 +57,7 @@ class DocumentedUpgrade:
         )
 
     def install_kubeadm(self, host: HostConfig) -> None:
-        minor = self.version.rpartition(".")[0]
+        minor = str(Minor.parse(self.version))
         self.run_on(host, f"sed -i 's#/v[0-9.]*/deb#/v{minor}/deb#' {SOURCES}")
         self.install_packages(host, "kubeadm")
 

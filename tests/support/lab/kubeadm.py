@@ -9,6 +9,7 @@ from typing import Any
 
 import yaml
 
+from pawl.core.model.version import Minor
 from support.lab.fault_injection import Cluster
 from support.lab.health import wait_until_healthy
 from support.lab.pawl_process import Event, Pawl, PawlRun
@@ -57,7 +58,7 @@ def assert_runs(cluster: Cluster, version: str) -> None:
 
 def manifest_drift(cluster: Cluster, host: str, version: str) -> list[str]:
     """Return the manifest lines that kubeadm would change, apart from its template changes."""
-    expected = TEMPLATE_CHANGES.get(version.rpartition(".")[0], "")
+    expected = TEMPLATE_CHANGES.get(str(Minor.parse(version)), "")
     diff = cluster.ssh(host, "kubeadm", "upgrade", "diff").splitlines()
     changed = (line for line in diff if re.match(r"[-+](?!-- /|\+\+ new)", line))
     return [line for line in changed if not re.fullmatch(expected, line[1:].strip())]
@@ -88,7 +89,7 @@ def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str, etc
     expected = {m["version"] for m in before["members"]} if etcd == "keep" else {etcd}
     assert {m["version"] for m in after["members"]} == expected
     servers = {(a["version"], a["emulation_version"]) for a in after["api_servers"]}
-    assert servers == {(target, target.rpartition(".")[0])}
+    assert servers == {(target, str(Minor.parse(target)))}
     assert {c["version"] for c in after["controllers"]} == {target}
     nodes = json.loads(cluster.ssh("cp-1", *KUBECTL, "get", "nodes", "-o", "json"))["items"]
     assert {n["status"]["nodeInfo"]["kubeletVersion"] for n in nodes} == {f"v{target}"}

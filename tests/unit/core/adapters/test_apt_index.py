@@ -75,3 +75,9 @@ def test_packages_are_derived_from_file_names() -> None:
 def test_repacked_release_matches_but_a_prerelease_does_not(version: str, matches: bool) -> None:
     packages = packages_from_file_names([f"containerd_{version}_amd64.deb"], {})
     assert (newest(packages, Version.parse("1.6.20")) is not None) is matches
+
+
+def test_pre_release_is_found_under_its_package_version() -> None:
+    packages = make_packages("1.38.0~rc.0-1.1", "1.38.0-1.1")
+    assert newest(packages, Version.parse("1.38.0-rc.0")) == packages[0]
+    assert newest(packages, Version.parse("1.38.0")) == packages[1]

@@ -91,9 +91,10 @@ def packages_from_file_names(files: Iterable[str], checksums: dict[str, str]) ->
 
 def newest(packages: Iterable[Package], release: Version) -> Package | None:
     """Return the newest package revision of a release, or None if no package matches."""
-    matching = [
-        p
-        for p in packages
-        if _REPACKED.sub("", p.version.rpartition(":")[2].rpartition("-")[0]) == str(release)
-    ]
+    matching = []
+    for package in packages:
+        upstream = _REPACKED.sub("", package.version.rpartition(":")[2].rpartition("-")[0])
+        # A pre-release is written as "1.38.0~rc.0" (Debian Policy, section 5.6.12).
+        if upstream.replace("~", "-") == str(release):
+            matching.append(package)
     return max(matching, key=lambda p: version_key(p.version), default=None)
