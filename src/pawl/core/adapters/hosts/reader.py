@@ -324,7 +324,9 @@ def _parse_lines(
         if component == CONTAINERD:
             fields[component]["packaged"] = path.startswith("/usr/bin/")
     if "kubelet-package" in single and "kubelet" in fields and "kubelet" not in binaries:
-        version = parse_reported_version(single["kubelet-package"].partition("-")[0]) or ""
+        # The package of 1.38.0-rc.0 has a version such as "1.38.0~rc.0-1.1".
+        release = re.sub(r"~(?=alpha|beta|rc)", "-", single["kubelet-package"].partition("-")[0])
+        version = parse_reported_version(release) or ""
         running_binary = executables.get("kubelet", "")
         same = running_binary != "" and not running_binary.endswith(" (deleted)")
         fields["kubelet"] |= {

@@ -764,17 +764,21 @@ async def test_unit_states_are_read_from_systemd(
     }
 
 
+@pytest.mark.parametrize(
+    ("package", "release"),
+    [("1.36.0-1.1", "1.36.0"), ("1.38.0~rc.0-1.1", "1.38.0-rc.0"), ("1.36.0~ds1-1", "1.36.0")],
+)
 async def test_kubeadm_worker_reports_its_kubelet_package_version(
-    connections: Connections, systemd: Systemd, server: SshConfig
+    package: str, release: str, connections: Connections, systemd: Systemd, server: SshConfig
 ) -> None:
     """A worker has no static pods, unlike a control plane node."""
     query = Path(server.key).parent / "sshd-bin" / "dpkg-query"
-    query.write_text("#!/bin/sh\necho installed 1.36.0-1.1\n")
+    query.write_text(f"#!/bin/sh\necho installed {package}\n")
     query.chmod(0o755)
     systemd.set_state("running", kubelet="active")
     worker = msgspec.structs.replace(H1, roles=("worker",))
     reader = HostReader(connections, LayoutConfig(kind="kubeadm"), "/nonexistent", 5.0)
-    assert (await reader.read(worker)).component("kubelet").selected_version == "1.36.0"
+    assert (await reader.read(worker)).component("kubelet").selected_version == release
 
 
 async def test_control_plane_node_reports_the_api_endpoint_of_its_controllers(
