@@ -14,6 +14,7 @@ from shard_records import RECORDS, Record, read_records
 from support_matrix import markdown_table, minors, support_page, tested_upgrades
 from tiers import SHARDS
 
+from pawl.core.model.version import Minor, Version
 from pawl.core.release_data.store import default_release_data
 
 _PAGE = "docs/reference/support.md"
@@ -98,7 +99,7 @@ def _rows(directory: Path) -> list[list[str]]:
 
 def _rollbacks_row(records: dict[str, Record]) -> list[str]:
     links = {
-        upgrade: _link(f"{upgrade.source} → {upgrade.target}", shard)
+        upgrade: _link(_path(record, upgrade.source, upgrade.target), shard)
         for shard, record in records.items()
         for result in record.results
         for upgrade in tested_upgrades(result)
@@ -118,7 +119,7 @@ def _versions_row(project: str, records: dict[str, Record]) -> list[str]:
     }
     known = minors(project.lower())
     links = (
-        _link(f"{source} → {target}", shard)
+        _link(_path(records[shard], source, target), shard)
         for (source, target), shard in sorted(runs.items())
         if sum(first <= source and target <= last for first, last in runs) == 1
     )
@@ -129,8 +130,15 @@ def _versions_row(project: str, records: dict[str, Record]) -> list[str]:
     untested = "" if is_complete else "other upgrades in this range"
     newest = default_release_data().newest
     if project == "Kubernetes" and newest != str(known[-1]):
-        untested = ", ".join(filter(None, (untested, newest)))
+        untested = ", ".join(filter(None, (untested, f"{newest}.0")))
     return [f"{project} {known[0]} to {known[-1]}", ", ".join(links), untested]
+
+
+def _path(record: Record, *versions: Minor) -> str:
+    """Return "1.36 → 1.37". A pre-release is named in full, because it does not test its minor."""
+    tested = (Version.parse(text) for result in record.results for text in result.kubernetes)
+    pre_releases = {version.minor_line: version for version in tested if version.pre}
+    return " → ".join(str(pre_releases.get(minor, minor)) for minor in versions)
 
 
 def _link(text: str, shard: str) -> str:

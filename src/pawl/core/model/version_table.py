@@ -18,7 +18,7 @@ OLDEST_SUPPORTED = Minor(1, 24)
 """The oldest minor version that pawl upgrades: the first without dockershim, and the first with
 packages on pkgs.k8s.io (https://kubernetes.io/blog/2023/08/15/pkgs-k8s-io-introduction/)."""
 NEWEST_TESTED = Minor(1, 37)
-"""The newest minor version with a recorded upgrade on a real cluster (tests/lab/results). A newer
+"""The newest minor version whose final release has a recorded upgrade (tests/lab/results). A newer
 target needs `--allow-untested`, even if the release data covers it."""
 
 # The API server
