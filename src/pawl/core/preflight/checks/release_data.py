@@ -30,7 +30,7 @@ def _untested_minors(facts: Facts) -> dict[str, str]:
             found[f"Kubernetes {minor}"] = f"{no_data} {UNCHECKED['Kubernetes']}"
         elif minor > NEWEST_TESTED:
             found[f"Kubernetes {minor}"] = (
-                "pawl has not upgraded a real cluster to it. Its release data comes from "
+                "pawl has not upgraded a real cluster to its final release. Its data comes from "
                 f"{data.source_releases[str(minor)]}"
             )
     etcd_minors = {row.minor for row in data.releases if row.project == "etcd"}
