@@ -8,7 +8,7 @@ import sys
 import textwrap
 
 MAX_TEXT_WIDTH = 110
-_CODE_SPAN = re.compile(r"`[^`]*`")
+_COMMAND = re.compile(r"`[^`]*`|(?<=: )pawl (?:approve|check|plan|rollback|runs?) .*")
 _SENTENCE = re.compile(r"\S[.:]$")
 _NO_BREAK = "\N{NO-BREAK SPACE}"
 _LABEL = re.compile(r" +(?:(?:\S+(?: \S+){0,3} {2,}){3}|\S+(?: \S+)? {2,}|- )?")
@@ -16,18 +16,22 @@ _LABEL = re.compile(r" +(?:(?:\S+(?: \S+){0,3} {2,}){3}|\S+(?: \S+)? {2,}|- )?")
 table row. Wrapped text is indented past them."""
 
 
-def wrap(line: str, width: int) -> str:
-    """Wrap a line with a hanging indent, without breaking names or commands in backticks."""
-    label = _LABEL.match(line)
-    protected = _CODE_SPAN.sub(lambda span: span[0].replace(" ", _NO_BREAK), line)
-    wrapped = textwrap.fill(
-        protected,
-        min(width, MAX_TEXT_WIDTH),
-        subsequent_indent=" " * (label.end() if label else 2),
+def split_lines(text: str, width: int, indent: int) -> list[str]:
+    """Split text into lines with a hanging indent, without breaking names or commands."""
+    lines = textwrap.wrap(
+        _COMMAND.sub(lambda command: command[0].replace(" ", _NO_BREAK), text),
+        width,
+        subsequent_indent=" " * indent,
         break_long_words=False,
         break_on_hyphens=False,
     )
-    return wrapped.replace(_NO_BREAK, " ")
+    return [line.replace(_NO_BREAK, " ") for line in lines]
+
+
+def wrap(line: str, width: int) -> str:
+    """Wrap a line, and indent its continuation past its label."""
+    label = _LABEL.match(line)
+    return "\n".join(split_lines(line, min(width, MAX_TEXT_WIDTH), label.end() if label else 2))
 
 
 def wrap_sentences(message: str, width: int) -> str:

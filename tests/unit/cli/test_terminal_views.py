@@ -167,6 +167,11 @@ def test_refusal_wraps_its_sentences_but_not_its_commands() -> None:
     assert wrap_sentences(message, 30).splitlines() == expected
 
 
+def test_refusal_does_not_split_a_command_at_the_end_of_a_sentence() -> None:
+    lines = wrap_sentences("  - To continue, run: pawl runs abort run-1.", 30).splitlines()
+    assert lines == ["  - To continue, run:", "    pawl runs abort run-1."]
+
+
 def test_wrapping_keeps_commands_on_one_line() -> None:
     line = "  warning  Upgrade etcd first with `pawl plan --etcd 3.6`, then plan again."
     assert wrap(line, 45).splitlines() == [
