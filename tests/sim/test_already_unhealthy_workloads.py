@@ -87,14 +87,18 @@ async def test_job_that_cannot_pull_its_image_is_evicted() -> None:
     assert result.outcome == "done", result.why
 
 
+@pytest.mark.parametrize(
+    ("name", "codes"), [("kube-scheduler-cp-1", []), ("kube-vip-cp-1", ["PAWL-W117"])]
+)
 @virtual
-async def test_unready_mirror_pod_is_not_a_degraded_workload() -> None:
+async def test_unready_mirror_pod_is_reported_unless_it_belongs_to_the_control_plane(
+    name: str, codes: list[str]
+) -> None:
     cluster = with_workloads()
-    cluster.world.pods.pods["static"] = SimPod(
-        "dev", "proxy-worker-2", "static", "worker-2", "Static/proxy-worker-2", inf
-    )
+    pod = SimPod("kube-system", name, "static", "worker-2", f"Static/{name}", inf)
+    cluster.world.pods.pods["static"] = pod
     plan = plan_with_drain_forecast(cluster, prepare_node_upgrade(cluster))
-    assert [f.code for f in plan.findings if "proxy-worker-2" in f.subject] == []
+    assert [f.code for f in plan.findings if name in f.subject] == codes
 
 
 @virtual

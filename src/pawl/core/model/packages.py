@@ -16,6 +16,12 @@ PACKAGE_SUFFIXES = (".deb", ".rpm")
 _CAPABILITY = re.compile(
     r"([A-Za-z0-9][\w.+()-]{0,200})(?::\w+)?(?: \(?([<=>]{1,2}) ?([\w.+~^:-]{1,80})\)?)?", re.ASCII
 )
+_REVISION = re.compile(r"-(?!alpha|beta|rc)[^-]*$")
+_REPACKED = re.compile(r"[~+](?:ds|dfsg)[0-9.]*$")
+"""Matches the suffix of a release whose source Debian has repacked, as in "1.6.20~ds1"
+(https://wiki.debian.org/DebianMentorsFaq)."""
+_PRERELEASE = re.compile(r"~(?=alpha|beta|rc)")
+"""Matches the separator in "1.38.0~rc.0" (Debian Policy, section 5.6.12)."""
 
 
 class Capability(msgspec.Struct, frozen=True):
@@ -61,6 +67,13 @@ def parse_capabilities(text: str) -> tuple[Capability, ...]:
     including RPM's file and boolean dependencies."""
     entries = (" ".join(entry.split()) for entry in re.split(r"[,|]", text))
     return tuple(Capability(*m.groups("")) for e in entries if (m := _CAPABILITY.fullmatch(e)))
+
+
+def upstream_version(version: str) -> str:
+    """Return the release that a package version contains: "1.38.0-rc.0" for "1.38.0~rc.0-1.1"."""
+    without_epoch = version.rpartition(":")[2]
+    upstream = _REPACKED.sub("", _REVISION.sub("", without_epoch))
+    return _PRERELEASE.sub("-", upstream)
 
 
 def version_key(version: str) -> list[list[tuple[list[int], int]]]:

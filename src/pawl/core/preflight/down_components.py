@@ -163,6 +163,15 @@ def has_outage(state: ClusterState) -> bool:
     return any(is_down(state, host, name) for name in COMPONENTS for host in hosts_of(state, name))
 
 
+def failed_hosts(state: ClusterState, component: str) -> list[str]:
+    """Return the hosts on which a component is down, unless another outage explains that."""
+    return [
+        host
+        for host in hosts_of(state, component)
+        if is_down(state, host, component) and not lacks_dependency(state, host, component)
+    ]
+
+
 def describe_crash_loop(state: ClusterState, *, everywhere: bool = False) -> str | None:
     """Describe the first crash loop that no other outage explains, or return None. With
     `everywhere`, only a component that crashes on all of its hosts counts."""
@@ -181,12 +190,7 @@ def describe_crash_loop(state: ClusterState, *, everywhere: bool = False) -> str
 def describe_outage(state: ClusterState) -> str | None:
     """Describe the first outage that no other one explains, and its remedy, or return None."""
     for component in COMPONENTS:
-        hosts = [
-            host
-            for host in hosts_of(state, component)
-            if is_down(state, host, component) and not lacks_dependency(state, host, component)
-        ]
-        if hosts:
+        if hosts := failed_hosts(state, component):
             it = state.installed(hosts[0], component)
             problem = "in a crash loop" if is_crashing(state, hosts[0], component) else "down"
             return (

@@ -11,6 +11,7 @@ from pawl.core.adapters.artifacts.packages.aptindex import (
     packages_of,
     release_checksums,
 )
+from pawl.core.model.packages import upstream_version
 from pawl.core.model.version import Version
 
 CHECKSUM = "a" * 64
@@ -75,6 +76,20 @@ def test_packages_are_derived_from_file_names() -> None:
 def test_repacked_release_matches_but_a_prerelease_does_not(version: str, matches: bool) -> None:
     packages = packages_from_file_names([f"containerd_{version}_amd64.deb"], {})
     assert (newest(packages, Version.parse("1.6.20")) is not None) is matches
+
+
+@pytest.mark.parametrize(
+    ("package", "release"),
+    [
+        ("1.24.3-00", "1.24.3"),
+        ("1:1.7.24-0ubuntu1~22.04.2", "1.7.24"),
+        ("1.38.0~rc.0-1.1", "1.38.0-rc.0"),
+        ("1.38.0~rc.0", "1.38.0-rc.0"),  # from `rpm -q --qf %{VERSION}`
+        ("1.38.0-rc.0", "1.38.0-rc.0"),  # from a kubelet that was saved without its package
+    ],
+)
+def test_package_version_is_converted_to_its_release(package: str, release: str) -> None:
+    assert upstream_version(package) == release
 
 
 def test_pre_release_is_found_under_its_package_version() -> None:

@@ -31,6 +31,7 @@ from pawl.core.model.facts.cluster import (
     ProcessState,
 )
 from pawl.core.model.facts.etcd_settings import EtcdSettings
+from pawl.core.model.packages import upstream_version
 from pawl.core.model.settings.layout import (
     CONTAINERD,
     CONTROL_PLANE,
@@ -324,9 +325,7 @@ def _parse_lines(
         if component == CONTAINERD:
             fields[component]["packaged"] = path.startswith("/usr/bin/")
     if "kubelet-package" in single and "kubelet" in fields and "kubelet" not in binaries:
-        # The package of 1.38.0-rc.0 has a version such as "1.38.0~rc.0-1.1".
-        release = re.sub(r"~(?=alpha|beta|rc)", "-", single["kubelet-package"].partition("-")[0])
-        version = parse_reported_version(release) or ""
+        version = parse_reported_version(upstream_version(single["kubelet-package"])) or ""
         running_binary = executables.get("kubelet", "")
         same = running_binary != "" and not running_binary.endswith(" (deleted)")
         fields["kubelet"] |= {

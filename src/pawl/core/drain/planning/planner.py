@@ -44,7 +44,11 @@ from pawl.core.model.facts.markers import CORDON
 from pawl.core.model.findings import Severity, Subject
 from pawl.core.model.kube.facts import Controller, Node, Pod, Workloads
 from pawl.core.model.plural import abbreviate, counted
+from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.settings.pace import Pace
+
+_CONTROL_PLANE_PODS = tuple(f"kube-system/{STATIC}/{name}-" for name in ("etcd", *CONTROL_PLANE))
+"""The prefixes of the workload keys of the control plane's mirror pods."""
 
 
 def plan_pod_moves(
@@ -168,8 +172,9 @@ def _plan(
 def _degraded(scope: MoveScope, workloads: Iterable[str]) -> Iterable[Obstacle]:
     """Yield a warning for each workload that has pods that are missing or not Ready.
 
-    The pods of a Job need not be Ready, so a Job counts only if none of its pods can run. A
-    mirror pod can be stale for a minute after a restart, and no drain moves it.
+    The pods of a Job need not be Ready, so a Job counts only if none of its pods can run. The
+    control plane's mirror pods can be stale for a minute after a restart, and preflight checks
+    these components directly.
     """
     for key in workloads:
         pods = scope.all_pods[key]
@@ -179,7 +184,8 @@ def _degraded(scope: MoveScope, workloads: Iterable[str]) -> Iterable[Obstacle]:
         desired = max(ready + len(unready), scope.controllers[key].replicas if is_scaled else 0)
         if (
             ready == desired
-            or kind in (BARE, STATIC)
+            or kind == BARE
+            or key.startswith(_CONTROL_PLANE_PODS)
             or (
                 runs_to_completion(scope.controllers[key], pods)
                 and not all(p.waiting for p in pods)

@@ -46,9 +46,7 @@ def instructions(state: ClusterState, target: Target) -> Iterator[str]:
             "install the previous version manually. Start the kubelet, and repeat this command."
         )
     for name in down.COMPONENTS:
-        hosts = [h for h in down.hosts_of(state, name) if not down.lacks_dependency(state, h, name)]
-        hosts = [h for h in hosts if h not in stalled]
-        if broken := [host for host in hosts if down.is_down(state, host, name)]:
+        if broken := [host for host in down.failed_hosts(state, name) if host not in stalled]:
             it = state.installed(broken[0], name)
             option = "--etcd VERSION" if name == "etcd" else "--to VERSION"
             yield (

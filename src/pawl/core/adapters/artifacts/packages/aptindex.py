@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 
-from pawl.core.model.packages import version_key
+from pawl.core.model.packages import upstream_version, version_key
 from pawl.core.model.version import Version
 
 _SUM = re.compile(r" ([0-9a-fA-F]{64}) +\d+ +(\S+)")
@@ -19,9 +19,6 @@ _SHA256 = re.compile(r"[0-9a-fA-F]{64}")
 _PATH = re.compile(r"(?:[A-Za-z0-9][A-Za-z0-9._+~:-]*/)*[A-Za-z0-9][A-Za-z0-9._+~:-]*\.deb")
 """Matches a relative path in the repository. No path segment may begin with a dot."""
 _VERSION = re.compile(r"[A-Za-z0-9.+~:-]{1,80}")
-_REPACKED = re.compile(r"[~+](?:ds|dfsg)[0-9.]*$")
-"""Matches the suffix of a release whose source Debian has repacked, as in "1.6.20~ds1"
-(https://wiki.debian.org/DebianMentorsFaq)."""
 _FILE = re.compile(r"([a-z0-9][a-z0-9.+-]*)_([A-Za-z0-9.+~:%-]{1,80})_([a-z0-9]+)\.deb")
 
 
@@ -91,10 +88,6 @@ def packages_from_file_names(files: Iterable[str], checksums: dict[str, str]) ->
 
 def newest(packages: Iterable[Package], release: Version) -> Package | None:
     """Return the newest package revision of a release, or None if no package matches."""
-    matching = []
-    for package in packages:
-        upstream = _REPACKED.sub("", package.version.rpartition(":")[2].rpartition("-")[0])
-        # A pre-release is written as "1.38.0~rc.0" (Debian Policy, section 5.6.12).
-        if upstream.replace("~", "-") == str(release):
-            matching.append(package)
+    revisions = (package for package in packages if "-" in package.version)
+    matching = [p for p in revisions if upstream_version(p.version) == str(release)]
     return max(matching, key=lambda p: version_key(p.version), default=None)
