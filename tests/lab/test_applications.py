@@ -90,8 +90,7 @@ kind: PodDisruptionBudget
 metadata: {name: single}
 spec: {minAvailable: 1, selector: {matchLabels: {app: single}}}
 """
-"""A terminating pod fails its readiness probe while it still serves. That is a second update of its
-EndpointSlice, without which kube-proxy repeats a failed synchronization only after 30 s."""
+"""A terminating pod serves for another 10 s, so that kube-proxy has time to remove it."""
 UNPUBLISHED_IMAGE = "127.0.0.1:1/database"
 """An image without a registry. A node's status lists it with a tag, so pawl needs a test pod."""
 DATABASE = """
@@ -159,6 +158,17 @@ def request(cluster: Cluster, application: str) -> str:
         return f"{time.strftime('%X')} {error!r}"
 
 
+def forget_unanswered_connections(cluster: Cluster) -> None:
+    """Delete the conntrack entries of earlier requests that timed out.
+
+    Such an entry lasts 120 s (nf_conntrack_tcp_timeout_syn_sent). A request that happens to use
+    the same source port goes to the same pod, even if that pod no longer exists.
+    """
+    unanswered = ("--proto", "tcp", "--state", "SYN_SENT", "--dst-nat")
+    if cluster.ssh("cp-1", "conntrack", "--dump", *unanswered):
+        cluster.ssh("cp-1", "conntrack", "--delete", *unanswered)
+
+
 @contextmanager
 def client(cluster: Cluster, application: str) -> Iterator[set[str]]:
     """Send five requests per second without retries, and collect the distinct results."""
@@ -205,6 +215,7 @@ def cluster(shared_cluster: Cluster) -> Cluster:
     kubectl(cluster, "uncordon", *WORKERS)
     eventually("all pods are Ready", lambda: are_pods_ready(cluster))
     eventually("both respond", lambda: {request(cluster, name) for name in NODE_PORTS} == {"200"})
+    forget_unanswered_connections(cluster)
     return cluster
 
 
@@ -249,8 +260,12 @@ def test_slow_stateful_set_and_single_replica_keep_serving_while_all_workers_are
         run = PawlRun(pawl)
         run.assert_completes()
 
-    proxy_logs = ("-n", "kube-system", "logs", "-l", "k8s-app=kube-proxy", "--prefix", "--tail=20")
-    assert (store, single) == ({"200"}, {"200"}), kubectl(cluster, *proxy_logs)
+    effects = [
+        f"{time.strftime('%X', time.localtime(event['at']))} {event['effect']} {event['target']}"
+        for event in run.seen
+        if event["event"] == "effect-done"
+    ]
+    assert (store, single) == ({"200"}, {"200"}), f"{store=}, {single=}, {effects=}"
     kept = [pod["metadata"] for pod in pods(cluster) if pod["metadata"]["uid"] in before]
     assert {metadata["labels"]["app"] for metadata in kept} == {"cni"}
     assert set(WORKERS) <= set(run.done("test-network"))
