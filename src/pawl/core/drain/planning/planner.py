@@ -44,10 +44,10 @@ from pawl.core.model.facts.markers import CORDON
 from pawl.core.model.findings import Severity, Subject
 from pawl.core.model.kube.facts import Controller, Node, Pod, Workloads
 from pawl.core.model.plural import abbreviate, counted
-from pawl.core.model.settings.layout import CONTROL_PLANE
+from pawl.core.model.settings.layout import STATIC_PODS
 from pawl.core.model.settings.pace import Pace
 
-_CONTROL_PLANE_PODS = tuple(f"kube-system/{STATIC}/{name}-" for name in ("etcd", *CONTROL_PLANE))
+_CONTROL_PLANE_PODS = tuple(f"kube-system/{STATIC}/{name}-" for name in STATIC_PODS)
 """The prefixes of the workload keys of the control plane's mirror pods."""
 
 
