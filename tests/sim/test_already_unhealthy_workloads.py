@@ -88,7 +88,12 @@ async def test_job_that_cannot_pull_its_image_is_evicted() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "codes"), [("kube-scheduler-cp-1", []), ("kube-vip-cp-1", ["PAWL-W117"])]
+    ("name", "codes"),
+    [
+        ("kube-scheduler-worker-2", []),
+        ("kube-vip-worker-2", ["PAWL-W117"]),
+        ("etcd-backup-worker-2", ["PAWL-W117"]),
+    ],
 )
 @virtual
 async def test_unready_mirror_pod_is_reported_unless_it_belongs_to_the_control_plane(

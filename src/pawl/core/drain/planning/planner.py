@@ -47,9 +47,6 @@ from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.settings.layout import STATIC_PODS
 from pawl.core.model.settings.pace import Pace
 
-_CONTROL_PLANE_PODS = tuple(f"kube-system/{STATIC}/{name}-" for name in STATIC_PODS)
-"""The prefixes of the workload keys of the control plane's mirror pods."""
-
 
 def plan_pod_moves(
     facts: Workloads,
@@ -185,7 +182,7 @@ def _degraded(scope: MoveScope, workloads: Iterable[str]) -> Iterable[Obstacle]:
         if (
             ready == desired
             or kind == BARE
-            or key.startswith(_CONTROL_PLANE_PODS)
+            or any(_is_control_plane_mirror(p) for p in pods)
             or (
                 runs_to_completion(scope.controllers[key], pods)
                 and not all(p.waiting for p in pods)
@@ -202,6 +199,14 @@ def _degraded(scope: MoveScope, workloads: Iterable[str]) -> Iterable[Obstacle]:
             remedy=DEGRADED_REMEDY,
             severity=Severity.WARNING,
         )
+
+
+def _is_control_plane_mirror(pod: Pod) -> bool:
+    """Return whether a pod mirrors etcd or a control plane component.
+
+    The kubelet appends the node's name to the name of a static pod.
+    """
+    return any(pod.owner == f"kube-system/{STATIC}/{name}-{pod.node}" for name in STATIC_PODS)
 
 
 def _unknown_dependencies(annotations: Iterable[tuple[str, str]]) -> Iterable[Obstacle]:
