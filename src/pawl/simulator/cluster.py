@@ -320,15 +320,16 @@ class SimCluster:
         self.world.health_check_balancer.configure(self.config.load_balancer)
         return SimSession(self.world, self.config, self.journal, self.lock, name)
 
-    def copy(self) -> SimCluster:
+    def copy(self, *, elections: int | None = 2) -> SimCluster:
         """Return an independent copy of the cluster and its journal.
 
-        Scheduled events are not copied, except that spontaneous elections continue.
+        Scheduled events are not copied. `elections` has the same meaning as for a new cluster.
         """
         other = copy.deepcopy(self)
         other.world.clear_schedule()
         other.world.etcd.stalled.clear()
-        other.world.etcd.enable_random_elections(2)
+        if elections is not None:
+            other.world.etcd.enable_random_elections(elections)
         return other
 
     def state(self) -> ClusterState:

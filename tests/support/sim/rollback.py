@@ -139,7 +139,9 @@ async def follow_rollback(cluster: SimCluster, request: RollbackRequest) -> Comp
         assert (result.outcome, cluster.world.violations) == ("done", []), (
             f"{request}: {result.why}"
         )
-        found = await select_rollback(session, **asdict(request))
+        # pawl refuses if both its read and its retry coincide with an election.
+        settled = cluster.copy(elections=None)
+        found = await select_rollback(settled.session("back"), **asdict(request))
         assert found.plan is None, f"{request}: {[step.id for step in found.plan.steps]}"
     if found.restore and not found.restore.manual_steps:
         restore_snapshot(cluster, found.restore)
