@@ -37,6 +37,18 @@ async def test_resume_abort_and_rollback_recover_from_each_kind_of_error(
     assert await sweep(scenario, "rejected", exhaustive=False, stride=stride) == []
 
 
+@virtual
+async def test_failed_rollback_of_a_control_plane_node_restores_no_new_controller() -> None:
+    case = "control-plane/1.37.0/finalize/cp-2: start cp-2/kube-controller-manager"
+    assert await sweep("kubeadm", "applied", exhaustive=True, only=case) == []
+
+
+@virtual
+async def test_api_server_stays_drained_until_the_restored_kubelet_restarts_it() -> None:
+    case = "nodes/1.37.0/upgrade/cp-2: start cp-2/kube-scheduler"
+    assert await sweep("kubeadm-canary", "rejected", exhaustive=True, only=case) == []
+
+
 @strided(5)
 @pytest.mark.parametrize("host", [full("cp-1"), "cp-2"])  # cp-1 has the last etcd member.
 @virtual

@@ -171,7 +171,7 @@ def leftovers(cluster: SimCluster) -> set[str]:
         e.host for e in world.balancer.values() if e.admin != "ready" and e.host in world.hosts
     )
     found |= {f"API server {host} is drained from the load balancer" for host in drained}
-    verb = "is" if state.nodes else "may be"
+    verb = "is" if any(server.ready for server in state.api_servers) else "may be"
     found |= {f"node {n.name} {verb} cordoned" for n in world.nodes.values() if n.unschedulable}
     if tainted := [n.name for n in state.nodes if any("pawl" in str(t) for t in n.taints)]:
         found.add(f"pawl's taint is on {abbreviate(tainted)}")
@@ -277,13 +277,16 @@ async def power_loss_sweep(scenario: str, host: str, steps_of: str, stride: int 
     return problems
 
 
-async def sweep(scenario: str, mode: Mode, *, exhaustive: bool, stride: int = 1) -> list[str]:
+async def sweep(
+    scenario: str, mode: Mode, *, exhaustive: bool, stride: int = 1, only: str = ""
+) -> list[str]:
     """Fail the effects of a scenario one at a time, and return a message for each violation.
 
     Args:
         exhaustive: Whether to fail every effect, and not only the first of each kind. Effects are
             of one kind if they have the same name, component and kind of step.
         stride: With a value of n, only every nth kind is tested.
+        only: The one case to test, as "STEP: EFFECT TARGET".
     """
     make, target = SCENARIOS[scenario]
     cluster = make()
@@ -291,6 +294,9 @@ async def sweep(scenario: str, mode: Mode, *, exhaustive: bool, stride: int = 1)
     actions = {s.id: (s.action.kind, getattr(s.action, "role", "")) for s in plan.steps}
     problems, kinds, states = [], set(), set()
     async for start, effect in healthy_effects(cluster, plan):
+        case = f"{effect.step}: {effect.name} {effect.target}"
+        if only and case != only:
+            continue
         component = effect.target.partition("/")[2].partition(" ")[0]
         is_restart = effect.name in ("stop", "switch", "start")
         kind = (actions.get(effect.step), effect.name, component if is_restart else "")
@@ -301,7 +307,6 @@ async def sweep(scenario: str, mode: Mode, *, exhaustive: bool, stride: int = 1)
             continue
         cluster, error = start.restore(), PermanentError(effect, mode)
         ended = await _run_until(cluster, plan, effect.step.__eq__, error)
-        case = f"{effect.step}: {effect.name} {effect.target}"
         try:
             assert error.has_failed, "the effect was not reached"
             _assert_leftovers_are_listed(cluster, ended)

@@ -112,7 +112,9 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
         async with kubelet.rollback(cause):
             await _stage_images(ctx, action)
             await _drain_for_rollback(ctx, host)
-            await static_pods.stop_pods(ctx, host, pods, has_failed=True)
+            # Even if this rollback fails, no new controller may run with an emulating API server.
+            previous = {name: old.versions.get(name, "") for name in CONTROLLERS}
+            await static_pods.stop_pods(ctx, host, pods, has_failed=True, restart_versions=previous)
             if last_member:
                 state = await etcd_health.observe_members(ctx)
                 if reason := old_binary_blocker(host, last_member.source, state):

@@ -42,6 +42,7 @@ from pawl.core.steps import (
     node_checks,
     nodes,
     startup_failure,
+    static_pods,
 )
 from pawl.core.steps.executors import perform
 from pawl.core.steps.groups.control import restore_groups
@@ -131,6 +132,7 @@ async def _return_to_service(ctx: Context, outage: OutOfService) -> None:
         condition = partial(etcd_health.unhealthy_reason, outage.host)
         await ctx.until(condition, outage.host, seconds=seconds, parts=etcd_health.ETCD)
     elif outage.component == api_server.COMPONENT:
+        await static_pods.wait_for_api_server_restart(ctx, outage.host)
         await api_server.enter_balancer(ctx, outage.host)
 
 

@@ -7,7 +7,7 @@ stop, and the API server rejoins only after it and etcd are healthy.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
 
@@ -26,7 +26,7 @@ from pawl.core.steps.component import (
     start_failure_check,
     stop,
 )
-from pawl.core.steps.control_plane_checks import SERVING
+from pawl.core.steps.control_plane_checks import SERVING, serving_blocker
 from pawl.core.steps.reachability import wait_for_host
 
 PARTS: frozenset[StatePart] = SERVING | etcd_health.ETCD
@@ -106,20 +106,28 @@ async def prepare_stacked_stop(
 
 
 async def stop_pods(
-    ctx: Context, host: str, pods: Collection[str], *, has_failed: bool = False
+    ctx: Context,
+    host: str,
+    pods: Collection[str],
+    *,
+    has_failed: bool = False,
+    restart_versions: Mapping[str, str] | None = None,
 ) -> None:
     """Stop the running static pods in order: controllers, API server, etcd.
 
     The order matters, as seen in the lab. If etcd stops first, writes fail during the API server's
     shutdown delay (3 to 5 each time). If only the API server is stopped, the new kubelet takes half
     a minute to replace the etcd pod. `has_failed` selects the conditions of an automatic rollback.
+    If the step does not finish, a pod returns with its version in `restart_versions`, or else with
+    its running version.
     """
 
     async def stop_pod(name: str) -> None:
         it = (await wait_for_host(ctx, host)).component(name)
         if it.state in ("down", "failed"):
             return
-        await stop(ctx, host, name, it.version, has_failed=has_failed)
+        version = (restart_versions or {}).get(name) or it.version
+        await stop(ctx, host, name, version, has_failed=has_failed)
         if name in CONTROLLERS:
             await controllers.release_lease(ctx, name, host)
 
@@ -204,6 +212,25 @@ async def rejoin(ctx: Context, host: str, pods: Collection[str], times: int = 3)
         await etcd_health.wait_until_caught_up(ctx, host)
     if api_server.COMPONENT in pods:
         await api_server.enter_balancer(ctx, host)
+
+
+async def wait_for_api_server_restart(ctx: Context, host: str) -> None:
+    """Give a kubelet that started after the host's drained API server the time to restart it.
+
+    The wait ends early if the other API servers cannot serve without this one.
+    """
+
+    async def pending() -> str | None:
+        state = await ctx.observe(host, parts=SERVING)
+        server = state.installed(host, api_server.COMPONENT)
+        is_older = (
+            server.pod and server.up and server.since < state.installed(host, "kubelet").since
+        )
+        if is_older and not serving_blocker(host, state):
+            return f"the kubelet on {host} may still restart {api_server.COMPONENT}."
+        return None
+
+    await ctx.poll(pending, FILE_CHECK_SECONDS)
 
 
 def unhealthy_reason(host: str, pods: Collection[str], state: ClusterState) -> str | None:
