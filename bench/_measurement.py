@@ -31,6 +31,9 @@ SOLO, ECHO, REDIS = 30090, 30091, 30092
 RATE = 8.0
 """Requests per second for each probe. The rate is low because the lab shares the same CPU cores."""
 SOCKETS = 3
+PROXY_SYNC_SECONDS = 2.0
+"""Seconds after which a Ready pod is assumed to be reachable through its node. kube-proxy syncs at
+most once per second (--iptables-min-sync-period), and drops the connections until then."""
 HEARTBEAT_SECONDS, STALL_SECONDS = 0.1, 1.0
 """The heartbeat interval, and the heartbeat delay that indicates CPU starvation, in seconds."""
 PODS = f"/api/v1/namespaces/{NAMESPACE}/pods"
@@ -289,14 +292,15 @@ class Measurement:
     ) -> Callable[[], Sequence[tuple[str, int]]]:
         """Return a function that lists the NodePorts of an app's serving pods.
 
-        If no pod is serving, the function falls back to terminating pods.
+        If kube-proxy may not route to any of them yet, the function lists all Ready pods, including
+        terminating ones. A load balancer would wait for the health check of the new pod's node.
         """
 
         def targets() -> Sequence[tuple[str, int]]:
             pods = [p for p in self.availability.pods.values() if p.app == app and p.ready]
-            addresses = self._node_addresses(
-                [p for p in pods if not p.terminating]
-            ) or self._node_addresses(pods)
+            synced_at = time.monotonic() - PROXY_SYNC_SECONDS
+            routed = [p for p in pods if p.is_serving and (p.ready_at or 0.0) <= synced_at]
+            addresses = self._node_addresses(routed) or self._node_addresses(pods)
             shift = offset % len(addresses) if addresses else 0
             return [(a, port) for a in [*addresses[shift:], *addresses[:shift]]]
 
