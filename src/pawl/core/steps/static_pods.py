@@ -178,13 +178,13 @@ async def rejoin(ctx: Context, host: str, pods: Collection[str], times: int = 3)
         found = state.host(host)
         if found is None or not found.reachable:
             return f"{host} is unreachable."
-        kubelet = found.component("kubelet").since
         for component in pods:
             it = found.component(component)
             if it.state != "up":
                 return f"{component} on {host} is {it.state or 'gone'}."
-            if it.since < kubelet and ctx.now() - began < FILE_CHECK_SECONDS:
-                return f"the kubelet on {host} may still restart {component}."
+            reason = _pending_restart_reason(host, component, state)
+            if reason and ctx.now() - began < FILE_CHECK_SECONDS:
+                return reason
         return unhealthy_reason(host, [c for c in pods if c not in CONTROLLERS], state)
 
     before = {name: ctx.state.installed(host, name).restarts for name in pods}
@@ -223,14 +223,18 @@ async def wait_for_api_server_restart(ctx: Context, host: str) -> None:
     async def pending() -> str | None:
         state = await ctx.observe(host, parts=SERVING)
         server = state.installed(host, api_server.COMPONENT)
-        is_older = (
-            server.pod and server.up and server.since < state.installed(host, "kubelet").since
-        )
-        if is_older and not serving_blocker(host, state):
-            return f"the kubelet on {host} may still restart {api_server.COMPONENT}."
+        if server.pod and server.up and not serving_blocker(host, state):
+            return _pending_restart_reason(host, api_server.COMPONENT, state)
         return None
 
     await ctx.poll(pending, FILE_CHECK_SECONDS)
+
+
+def _pending_restart_reason(host: str, name: str, state: ClusterState) -> str | None:
+    """Return a reason to wait if a static pod is older than its kubelet, or None."""
+    if state.installed(host, name).since < state.installed(host, "kubelet").since:
+        return f"the kubelet on {host} may still restart {name}."
+    return None
 
 
 def unhealthy_reason(host: str, pods: Collection[str], state: ClusterState) -> str | None:
