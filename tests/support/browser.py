@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import re
 import shutil
 import subprocess
 import time
@@ -20,6 +21,13 @@ ELEMENT = "element-6066-11e4-a52e-4f735466cecf"
 """The JSON key that identifies a web element (W3C WebDriver, section 11)."""
 AXE = (TESTS / "web" / "vendored" / "axe.min.js").read_text()
 HAS_CHROMEDRIVER = shutil.which("chromedriver") is not None
+MISSING_ELEMENT = re.compile("no such element|stale element|does not belong to the document")
+"""What chromedriver says about an element that is not in the current page."""
+ELEMENT_SECONDS = 30.0
+
+
+class MissingElementError(AssertionError):
+    """The element is not in the page, or the page was replaced after the element was found."""
 
 
 def wait_for_url(url: str, process: subprocess.Popen[bytes], seconds: float = 180.0) -> None:
@@ -60,6 +68,8 @@ class Browser:
             verb, self._session + path, json=body if verb == "POST" else None
         )
         value = response.json()["value"]
+        if not response.is_success and MISSING_ELEMENT.search(value["message"]):
+            raise MissingElementError(value["message"])
         assert response.is_success, value
         return value
 
@@ -73,18 +83,34 @@ class Browser:
         """Run JavaScript in the page and return its result, awaiting it if it is a promise."""
         return self._request("POST", "/execute/sync", {"script": script, "args": list(arguments)})
 
+    def _on_element(
+        self, selector: str, verb: str, command: str, body: dict[str, Any] | None = None
+    ) -> Any:
+        """Find an element and send it a command. Look again if the page is being replaced.
+
+        Finding and using an element are two requests, and a submitted form or a live update can
+        replace the element between them. The driver then does not run the command.
+        """
+        query = {"using": "css selector", "value": selector}
+        end = time.monotonic() + ELEMENT_SECONDS
+        while True:
+            try:
+                element = self._request("POST", "/element", query)[ELEMENT]
+                return self._request(verb, f"/element/{element}/{command}", body)
+            except MissingElementError:
+                if time.monotonic() >= end:
+                    raise
+            time.sleep(0.1)
+
     def text(self, selector: str = "body") -> str:
-        element = self._request("POST", "/element", {"using": "css selector", "value": selector})
-        content: str = self._request("GET", f"/element/{element[ELEMENT]}/text")
+        content: str = self._on_element(selector, "GET", "text")
         return content
 
     def click(self, selector: str) -> None:
-        element = self._request("POST", "/element", {"using": "css selector", "value": selector})
-        self._request("POST", f"/element/{element[ELEMENT]}/click", {})
+        self._on_element(selector, "POST", "click", {})
 
     def type(self, selector: str, text: str) -> None:
-        element = self._request("POST", "/element", {"using": "css selector", "value": selector})
-        self._request("POST", f"/element/{element[ELEMENT]}/value", {"text": text})
+        self._on_element(selector, "POST", "value", {"text": text})
 
     def until(self, words: str, selector: str = "body", seconds: float = 120.0) -> None:
         """Wait until the page shows the given text, without reloading it."""
