@@ -29,6 +29,7 @@ from pawl.core.model.events import (
     RunEnded,
     StepDone,
     StepStarted,
+    Waiting,
     of_type,
 )
 from pawl.core.model.plan import Target
@@ -234,6 +235,15 @@ async def test_soak_waits_for_a_slow_evaluation() -> None:
     assert max(later - earlier for earlier, later in pairwise(evaluations)) > POLICY.soak.node
     assert result.outcome == "paused", result.why
     assert upgrade.upgraded_node_count == 1, "only the canary should be upgraded"
+
+
+@virtual
+async def test_progress_of_an_extended_soak_ends_at_100_percent() -> None:
+    upgrade = MonitoredUpgrade()
+    upgrade.metrics.takes = 60.0
+    await upgrade.run()
+    messages = [e.why.split() for e in of_type(upgrade.events, Waiting)]
+    assert max(int(words[1]) for words in messages if words[0] == "soaking:") == 100
 
 
 @virtual

@@ -325,7 +325,7 @@ async def soak(action: Soak, ctx: Context) -> str:
 
 def _progress(action: Soak, elapsed: float) -> str:
     """Describe the soak's progress in steps of 10%, to limit the number of journal entries."""
-    percent = int(10 * elapsed / action.seconds) * 10 if action.seconds else 100
+    percent = int(10 * elapsed / action.seconds) * 10 if elapsed < action.seconds else 100
     return f"soaking: {percent} % of {action.seconds:.0f} s."
 
 
