@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from pawl.app.operator_commands import abort, accept_regressions
 from pawl.core.engine.run_journal import RunListener, read_run_state
+from pawl.core.engine.runner import StopRequest
 from pawl.core.model.actions import (
     FinalizeApiServer,
     PointOfNoReturn,
@@ -34,6 +35,7 @@ from pawl.core.model.settings.probes import ProbesConfig, ServiceProbe
 from pawl.core.planning.rollback.advice import rollback_advice
 from pawl.core.report.incidents import incidents
 from pawl.core.report.report import build
+from pawl.core.steps.checkpoints import CHECK_INTERVAL_SECONDS
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import DaemonSet, Deployment
 from pawl.simulator.kubernetes.services import SimService
@@ -102,6 +104,22 @@ def regressions(cluster: SimCluster) -> dict[str, int]:
 
 def crash() -> None:
     raise Crash
+
+
+@pytest.mark.parametrize("lead", [0.5, 1.5, 3.0])
+@virtual
+async def test_outage_that_begins_just_before_a_run_stops_is_recorded(lead: float) -> None:
+    cluster, stop = cluster_with(), StopRequest()
+    plan = build_plan(cluster, CONTROL_PLANE)
+
+    def fail_and_stop() -> None:
+        cluster.world.later(1, lambda: stop.request("Ctrl-C."))  # The soak stops at its next check.
+        cluster.world.later(CHECK_INTERVAL_SECONDS - lead, lambda: fail(cluster))
+
+    result = await run_plan(cluster, plan, stop=stop, listener=AtStep(plan, Soak, fail_and_stop))
+
+    assert result.outcome == "interrupted"
+    assert {outage.subject for outage in outages(cluster.journal.events(RUN))} == {APP, SERVICE}
 
 
 @virtual

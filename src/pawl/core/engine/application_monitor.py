@@ -28,7 +28,7 @@ from pawl.core.model.outages import Baseline, Coverage, Regression
 from pawl.core.ports.watch import APPLICATION_KINDS
 from pawl.core.verify.availability import probes
 from pawl.core.verify.availability.applications import Applications, Availability, Circumstances
-from pawl.core.verify.availability.tracker import OUTAGE_SECONDS, Tracker
+from pawl.core.verify.availability.tracker import MIN_OUTAGE_SECONDS, OUTAGE_SECONDS, Tracker
 
 UNREADABLE = "application health"
 """The subject of the regression that is reported while the watches are failing."""
@@ -97,8 +97,12 @@ class ApplicationMonitor:
             self._saved, outages(events), run.plan.downtime, self._recovery_seconds
         )
 
-    def finish(self) -> None:
+    async def finish(self) -> None:
         """Journal the latest state, and stop."""
+        self._evaluate()
+        if self._tracker is not None and self._tracker.has_unrecorded_outage:
+            # A run can stop right after an eviction, when the outage is too short to record yet.
+            await self._run.ports.clock.sleep(MIN_OUTAGE_SECONDS + DEBOUNCE_SECONDS)
         self._saved_at = -inf
         self._evaluate()
         self._is_active = False

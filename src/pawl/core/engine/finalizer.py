@@ -63,7 +63,7 @@ class RunFinalizer:
         view, has_ended = self._record.view(), outcome in run_state.ENDED
         why = _with_notes(why, *pending_hook_notes(self._plan, view, has_ended=has_ended))
         self._watchers.finish()
-        self._steps.applications.finish()
+        await self._steps.applications.finish()
         digest = self._plan.digest
         if has_ended and digest in dict(view.approvals):
             self._record.append(expired_approvals(digest, self._record.stamp()["at"]))

@@ -105,6 +105,11 @@ class Tracker:
         self._is_new = self._is_first_update = False
         return records
 
+    @property
+    def has_unrecorded_outage(self) -> bool:
+        """Return whether an ongoing outage has not lasted `MIN_OUTAGE_SECONDS` yet."""
+        return bool(self._outages.keys() - self._recorded.keys())
+
     def is_lasting(self, subject: str, now: float) -> bool:
         """Return whether a degraded subject has had enough time to recover."""
         found = self.degraded[subject]
