@@ -17,7 +17,7 @@ from typing import Any
 
 import msgspec
 
-from pawl.app.plan import Goal, plan
+from pawl.app.planning.plan import Goal, plan
 from pawl.app.run import run
 from pawl.app.session.complete import Session
 from pawl.core.adapters.observer import LiveObserver

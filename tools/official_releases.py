@@ -28,9 +28,9 @@ from pawl.core.model.settings.artifacts import ArtifactsConfig, PackageFormat
 from pawl.core.model.version import Version
 from pawl.core.planning.plan_releases import IMAGE_NAMES, official_images
 from pawl.core.ports.artifacts import ignore_progress
-from pawl.core.preflight import default_etcd, etcd
 from pawl.core.release_data.known_problems import fixed_release
 from pawl.core.release_data.store import default_release_data
+from pawl.core.rules import default_etcd, etcd
 
 Check = Callable[[Path], object]
 """A check, which receives an empty directory and raises an exception if it fails."""

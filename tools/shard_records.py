@@ -31,13 +31,13 @@ class Record(msgspec.Struct, forbid_unknown_fields=True):
     """The commit and the UTC date at which a shard passed, and the upgrades that it measured.
 
     `codes` lists the finding codes that pawl reported in the lab tests
-    (tests/support/lab/finding_codes.py). It is None in records from before version 0.5.
+    (tests/support/lab/finding_codes.py).
     """
 
     commit: str
     date: str
     results: list[Result]
-    codes: list[str] | None = None
+    codes: list[str]
 
 
 def tested_commit(checkout: Path) -> str | None:

@@ -21,7 +21,7 @@ from lab.spec import LabSpec
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import WATCH_TERMINATION_SINCE
-from pawl.core.preflight.graceful_stop import DELAY, WATCHES
+from pawl.core.rules.graceful_stop import DELAY, WATCHES
 
 _FILE = "/etc/kubernetes/kubeadm.yaml"
 _AUDIT_POLICY, _AUDIT_LOGS = "/etc/kubernetes/audit-policy.yaml", "/var/log/kubernetes"

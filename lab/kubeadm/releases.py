@@ -9,8 +9,8 @@ import msgspec
 from lab.spec import LabSpec, Layout
 from lab.versions import ETCD, KUBERNETES, resolve
 from pawl.core.model.version import Minor, Version
-from pawl.core.preflight.default_etcd import DEFAULT
 from pawl.core.release_data.store import default_release_data
+from pawl.core.rules.default_etcd import DEFAULT
 
 PAUSE = "3.10.2"
 """The tag of the sandbox image in the container runtime's configuration."""

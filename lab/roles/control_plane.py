@@ -11,7 +11,7 @@ import hashlib
 
 from lab.machines.cloudinit import File, Files, Seed
 from pawl.core.model.version_table import WATCH_TERMINATION_SINCE
-from pawl.core.preflight.graceful_stop import WATCHES
+from pawl.core.rules.graceful_stop import WATCHES
 
 _PKI = "/etc/kubernetes/pki"
 

@@ -12,25 +12,25 @@ __version__ = "0.5.0"
 
 if TYPE_CHECKING:
     from pawl.app.operator_commands import approve as approve
-    from pawl.app.plan import Goal as Goal
-    from pawl.app.plan import plan as plan
-    from pawl.app.progress import Progress as Progress
-    from pawl.app.rehearse import rehearse as rehearse
-    from pawl.app.report import report_on as report_on
+    from pawl.app.planning.plan import Goal as Goal
+    from pawl.app.planning.plan import plan as plan
+    from pawl.app.rehearsals.rehearse import rehearse as rehearse
+    from pawl.app.reporting.report import report_on as report_on
+    from pawl.app.reporting.status import status as status
     from pawl.app.run import run as run
-    from pawl.app.status import status as status
+    from pawl.app.runs.progress import Progress as Progress
     from pawl.app.wiring import open_session as open_session
 else:
     _MODULE_BY_EXPORT = {
-        "Goal": "plan",
-        "Progress": "progress",
+        "Goal": "planning.plan",
+        "Progress": "runs.progress",
         "approve": "operator_commands",
         "open_session": "wiring",
-        "plan": "plan",
-        "rehearse": "rehearse",
-        "report_on": "report",
+        "plan": "planning.plan",
+        "rehearse": "rehearsals.rehearse",
+        "report_on": "reporting.report",
         "run": "run",
-        "status": "status",
+        "status": "reporting.status",
     }
     __all__ = ["__version__", *_MODULE_BY_EXPORT]
 

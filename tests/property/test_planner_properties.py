@@ -14,7 +14,7 @@ from pawl.core.decision.decide import Done, Halt, Start, Wait, decide
 from pawl.core.model.actions import (
     AnyAction,
     BackupEtcd,
-    PointOfNoReturn,
+    Finalization,
 )
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import (
@@ -35,8 +35,8 @@ from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning.planner import plan
-from pawl.core.preflight import invariants
-from pawl.core.preflight.canary import canary_host
+from pawl.core.rules import invariants
+from pawl.core.rules.canary import canary_host
 from support.cluster_states import cluster, config
 from support.groups import ALL_ROLES, SKEW_WAIVER, in_groups
 
@@ -129,7 +129,7 @@ def test_snapshot_immediately_precedes_every_point_of_no_return(
     the_plan = plan_or_discard(*case)
     kinds = [type(s.action) for s in the_plan.steps]
     for i, step in enumerate(the_plan.steps):
-        if kinds[i] is PointOfNoReturn:
+        if kinds[i] is Finalization:
             assert kinds[i - 1] is BackupEtcd, step.id
             assert step.after == (the_plan.steps[i - 1].id,)
         if step.rollback.name == "snapshot":
@@ -172,7 +172,7 @@ def test_partially_upgraded_cluster_is_fully_upgraded_or_rejected(
     runs = [a.version for a in end.api_servers] + [c.version for c in end.controllers]
     runs += [v for n in end.nodes for v in (n.kubelet, n.kube_proxy)]
     assert all(Version.parse(v or "") == Version(1, 37, 2) for v in runs), runs
-    gates = {s.action.approval for s in the_plan.steps if isinstance(s.action, PointOfNoReturn)}
+    gates = {s.action.approval for s in the_plan.steps if isinstance(s.action, Finalization)}
     crossed = {"etcd-last-member": any(m.version == "3.5.33" for m in state.members)}
     crossed["control-plane-finalize"] = all(
         (a.version or "").startswith("1.36") for a in state.api_servers

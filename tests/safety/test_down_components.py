@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState, HealthCheck, Unread
 from pawl.core.model.facts.groups import Group
-from pawl.core.preflight import down_components as down
-from pawl.core.preflight.down_components import API_SERVER as API
+from pawl.core.rules import down_components as down
+from pawl.core.rules.down_components import API_SERVER as API
 from support.cluster_states import TAKEN_AT, cluster
 from support.sim.step_context import Edit, edit, edited
 

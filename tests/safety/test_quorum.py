@@ -14,7 +14,7 @@ from pawl.core.model.errors import Temporary, UnexpectedState, Unreachable
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.etcd import Hash
-from pawl.core.preflight import quorum
+from pawl.core.rules import quorum
 from pawl.core.steps import etcd_health, etcd_links
 from pawl.simulator.cluster import SimCluster
 from support.cluster_states import cluster

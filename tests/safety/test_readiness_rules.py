@@ -17,9 +17,9 @@ from pawl.check.rollback.versions import Downgrade, is_newer, runtime_config
 from pawl.check.scan.facts import UnreadableObjects
 from pawl.core.model.facts.host_config import Document, FlagUse, HostUse
 from pawl.core.model.version import Version
-from pawl.core.preflight.removed import ComponentUpgrade
 from pawl.core.release_data.rows import Api
 from pawl.core.release_data.store import default_release_data
+from pawl.core.rules.removed import ComponentUpgrade
 from pawl.simulator.compat_sources import FixedObjects
 
 Json = dict[str, Any]

@@ -9,7 +9,7 @@ from math import inf
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.rollback_planning import plan_for_target
+from pawl.app.rollbacks.planning import plan_for_target
 from pawl.cli import exit_codes
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts import edits
@@ -17,7 +17,7 @@ from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.plan import Origin, Target
 from pawl.core.model.upgrade_record import PreviousVersions
-from pawl.core.preflight.down_components import is_down
+from pawl.core.rules.down_components import is_down
 from pawl.simulator.world import World
 from support.sampling import full
 from support.sim.drill import API, CONTROL_PLANE, NEW, OLD, Drill

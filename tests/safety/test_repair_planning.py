@@ -16,8 +16,8 @@ from pawl.core.model.plan import Target
 from pawl.core.model.upgrade_record import PreviousVersions, TemplateChange
 from pawl.core.planning import repair
 from pawl.core.planning.draft import Draft
-from pawl.core.preflight.down_components import API_SERVER as API
-from pawl.core.preflight.down_components import describe_outage
+from pawl.core.rules.down_components import API_SERVER as API
+from pawl.core.rules.down_components import describe_outage
 from pawl.simulator.cluster import SimCluster
 from support.cluster_states import TAKEN_AT, cluster, config
 from support.sim.groups import grouped

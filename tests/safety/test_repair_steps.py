@@ -19,7 +19,7 @@ from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.facts.groups import GroupProblem, GroupRole, Machine
 from pawl.core.model.plan import REPAIR_PREFIX, Origin, Target
 from pawl.core.model.settings.groups import TerraformGroupConfig
-from pawl.core.preflight.down_components import API_SERVER as API
+from pawl.core.rules.down_components import API_SERVER as API
 from pawl.core.steps.groups.outage_repair import repair_machine
 from pawl.core.steps.repair import repair_component
 from pawl.simulator.cluster import SimCluster

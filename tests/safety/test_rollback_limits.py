@@ -9,7 +9,7 @@ from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState, KubeadmState
 from pawl.core.model.facts.groups import Group
 from pawl.core.model.version import Minor
-from pawl.core.preflight import rollback_limits
+from pawl.core.rules import rollback_limits
 from support.cluster_states import cluster
 from support.sim.step_context import Edit, edit, edited
 

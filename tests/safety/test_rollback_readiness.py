@@ -11,9 +11,9 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.check import waivers
-from pawl.app.rollback_planning import plan_for_target
-from pawl.app.rollback_rehearsal import RollbackRehearsal
 from pawl.app.rollback_selection import find_rollback
+from pawl.app.rollbacks.planning import plan_for_target
+from pawl.app.rollbacks.rehearsal import RollbackRehearsal
 from pawl.check.adapters.rollback import check_objects
 from pawl.check.inventory.facts import Container, InventoryFacts, WorkloadFact
 from pawl.check.rollback.objects import ObjectCheck

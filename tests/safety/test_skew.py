@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Minor, Version
-from pawl.core.preflight import skew
+from pawl.core.rules import skew
 from support.cluster_states import cluster
 
 

@@ -10,18 +10,18 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.helm_charts import preview_charts, with_charts
-from pawl.app.plan import Goal, plan, plan_with_state
+from pawl.app.planning.helm_charts import preview_charts, with_charts
+from pawl.app.planning.plan import Goal, plan, plan_with_state
 from pawl.core.model.actions import InstallAddOn
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.add_ons import at_release
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.version import Minor
 from pawl.core.planning import overview
-from pawl.core.preflight.add_ons import schedules
 from pawl.core.release_data.store import default_release_data
 from pawl.core.report import markdown, report
 from pawl.core.report.runbook import render_runbook
+from pawl.core.rules.add_ons import schedules
 from pawl.simulator import dry_run
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment

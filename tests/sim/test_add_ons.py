@@ -8,8 +8,8 @@ from itertools import count, groupby
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.plan import Goal
-from pawl.app.plan import plan as compute_plan
+from pawl.app.planning.plan import Goal
+from pawl.app.planning.plan import plan as compute_plan
 from pawl.app.rollback import plan_node_rollback
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.add_ons import KUBE_PROXY, at_release, name_of, release_of

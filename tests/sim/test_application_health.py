@@ -13,8 +13,8 @@ from pawl.app.operator_commands import abort, accept_regressions
 from pawl.core.engine.run_journal import RunListener, read_run_state
 from pawl.core.engine.runner import StopRequest
 from pawl.core.model.actions import (
+    Finalization,
     FinalizeApiServer,
-    PointOfNoReturn,
     Soak,
     UpgradeNode,
     VerifyUpgrade,
@@ -35,7 +35,7 @@ from pawl.core.model.settings.probes import ProbesConfig, ServiceProbe
 from pawl.core.planning.rollback.advice import rollback_advice
 from pawl.core.report.incidents import incidents
 from pawl.core.report.report import build
-from pawl.core.steps.checkpoints import CHECK_INTERVAL_SECONDS
+from pawl.core.steps.patience import CHECK_INTERVAL_SECONDS
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import DaemonSet, Deployment
 from pawl.simulator.kubernetes.services import SimService
@@ -210,7 +210,7 @@ async def test_failed_requests_during_an_announced_api_outage_do_not_pause() -> 
     assert (result.outcome, bool(stops)) == ("done", True), result.why
 
 
-@pytest.mark.parametrize("kind", [Soak, PointOfNoReturn, UpgradeNode, VerifyUpgrade])
+@pytest.mark.parametrize("kind", [Soak, Finalization, UpgradeNode, VerifyUpgrade])
 @virtual
 async def test_outage_that_began_between_two_processes_pauses_each_checkpoint(kind: type) -> None:
     cluster = cluster_with()

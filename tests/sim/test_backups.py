@@ -128,4 +128,4 @@ async def test_kubernetes_only_upgrade_takes_a_snapshot() -> None:
     cluster = SimCluster(policy=FAST_POLICY)
     plan = build_plan(cluster, Target(kubernetes="1.37.0"))
     kinds = [type(s.action).__name__ for s in plan.steps]
-    assert kinds[kinds.index("PointOfNoReturn") - 1] == BackupEtcd.__name__
+    assert kinds[kinds.index("Finalization") - 1] == BackupEtcd.__name__

@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.plan import Goal, plan
+from pawl.app.planning.plan import Goal, plan
 from pawl.core.model.events import Rollback, of_type
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target

@@ -12,9 +12,9 @@ import pytest
 from pawl.core.model.plan import Target
 from pawl.core.model.version import Minor
 from pawl.core.planning import planner
-from pawl.core.preflight import coredns, skew
-from pawl.core.preflight.drift import is_still_applied
-from pawl.core.preflight.rollback_limits import serves_newer
+from pawl.core.rules import coredns, skew
+from pawl.core.rules.drift import is_still_applied
+from pawl.core.rules.rollback_limits import serves_newer
 from support.groups import SKEW_WAIVER
 from support.sampling import full, strided
 from support.sim.drill import Drill

@@ -9,15 +9,15 @@ from msgspec.structs import replace
 
 from pawl.app.gitops import versions_file
 from pawl.app.gitops.desired_plan import plan_for_versions
-from pawl.app.plan import Goal, compute_plan, plan, plan_with_state
-from pawl.app.plan_verification import verified_plan
-from pawl.app.progress import SILENT
+from pawl.app.planning.plan import Goal, compute_plan, plan, plan_with_state
+from pawl.app.planning.plan_verification import verified_plan
+from pawl.app.runs.progress import SILENT
 from pawl.core.model.errors import ArtifactError, ConfigError, Refused
 from pawl.core.model.plan import Plan
 from pawl.core.model.version import Minor, Version
-from pawl.core.preflight.default_etcd import DEFAULT, required
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.release_data.store import default_release_data
+from pawl.core.rules.default_etcd import DEFAULT, required
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 from support.sim.harness import build_plan as simulated_plan

@@ -14,9 +14,9 @@ import anyio
 import msgspec
 import pytest
 
-from pawl.app.demo import create
 from pawl.app.session.complete import Session
-from pawl.app.simulation import SIMULATED_ATTRIBUTES
+from pawl.app.simulated.demo import create
+from pawl.app.simulated.simulation import SIMULATED_ATTRIBUTES
 from pawl.app.wiring import open_session
 from pawl.cli.commands.demo import NEW, OLD, SCENARIOS
 from pawl.core.adapters.config import find_config

@@ -13,11 +13,11 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.operator_commands import approve
-from pawl.app.plan import Goal, plan
-from pawl.app.progress import RunResult
+from pawl.app.planning.plan import Goal, plan
 from pawl.app.rollback import run_rollback
 from pawl.app.rollback_selection import find_rollback
 from pawl.app.run import abort, run
+from pawl.app.runs.progress import RunResult
 from pawl.core.adapters.store.entries import decode_event
 from pawl.core.decision.approvals import approval_names
 from pawl.core.model.actions import BackupEtcd, Preflight, Soak, UpgradeEtcdMember

@@ -12,9 +12,9 @@ import yaml
 from msgspec.structs import replace
 
 from pawl.app.operator_commands import approve, run_now
-from pawl.app.plan import Goal, plan
-from pawl.app.progress import Progress
+from pawl.app.planning.plan import Goal, plan
 from pawl.app.run import run
+from pawl.app.runs.progress import Progress
 from pawl.app.session.complete import Session
 from pawl.app.wiring import open_session
 from pawl.core.engine.effects import Effect

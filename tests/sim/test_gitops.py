@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from pawl.app.gitops.applying import apply_merged
 from pawl.app.gitops.promotion import promote, revert
 from pawl.app.gitops.proposing import describe_checkout, propose
-from pawl.app.packs import record_outcomes, run_checks
-from pawl.app.progress import RunResult
+from pawl.app.runs.packs import record_outcomes, run_checks
+from pawl.app.runs.progress import RunResult
 from pawl.core.model import probe_records
 from pawl.core.model.errors import ConfigError, Refused
 from pawl.core.model.verification import Outcome, Phase

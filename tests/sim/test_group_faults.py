@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.report import report_on
+from pawl.app.reporting.report import report_on
 from pawl.core.model.errors import Fenced, Refused, StepFailed
 from pawl.core.model.facts.groups import GroupProblem, GroupRole
 from pawl.core.model.plan import Target

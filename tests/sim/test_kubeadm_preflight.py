@@ -14,8 +14,8 @@ from pawl.core.model.events import EffectDone, EffectIntended
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.plan import Plan, Target
 from pawl.core.preflight import checks
-from pawl.core.preflight.coredns import WORKLOAD as COREDNS
 from pawl.core.preflight.plan_evidence import PlanEvidence
+from pawl.core.rules.coredns import WORKLOAD as COREDNS
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.hosts import SimRuntime
 from pawl.simulator.world import World

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.plan import Goal, plan
+from pawl.app.planning.plan import Goal, plan
 from pawl.app.run import run
 from pawl.core.engine.effects import Effect
 from pawl.core.model.errors import Refused

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.launch import has_live_runner
 from pawl.app.operator_commands import approve, run_now
-from pawl.app.plan import plan
-from pawl.app.report import report_on
+from pawl.app.planning.plan import plan
+from pawl.app.reporting.report import report_on
 from pawl.app.run import abort, resume, run
-from pawl.app.selection import run_reference
+from pawl.app.runs.launch import has_live_runner
+from pawl.app.runs.selection import run_reference
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.events import RunEnded, RunStarted, StepFailed, StepStarted

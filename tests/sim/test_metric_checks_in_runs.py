@@ -10,12 +10,12 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.execution import execute_plan
-from pawl.app.packs import OutcomeRecorder, record_outcomes, require_approved_faults
-from pawl.app.plan import Goal, plan_with_state
-from pawl.app.progress import Progress, RunResult
-from pawl.app.report import promotion_blocker
+from pawl.app.planning.plan import Goal, plan_with_state
+from pawl.app.reporting.report import promotion_blocker
 from pawl.app.rollback import plan_node_rollback
+from pawl.app.runs.execution import execute_plan
+from pawl.app.runs.packs import OutcomeRecorder, record_outcomes, require_approved_faults
+from pawl.app.runs.progress import Progress, RunResult
 from pawl.core.engine.effects import Effect, EffectHook, NoHook
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.actions import Soak

@@ -8,7 +8,7 @@ from pawl.core.model.actions import SyncKubeadmConfig, UpgradeAddOns
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.add_ons import KUBE_PROXY, release_of
 from pawl.core.model.plan import Target
-from pawl.core.preflight.kubeadm_migrations import CONTROL_PLANE_TAINT, MASTER_TAINT
+from pawl.core.rules.kubeadm_migrations import CONTROL_PLANE_TAINT, MASTER_TAINT
 from pawl.simulator.cluster import SimCluster
 from support.sim.harness import build_plan, run_plan, versions, virtual
 

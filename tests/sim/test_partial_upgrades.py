@@ -8,9 +8,9 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.plan import Goal, plan
+from pawl.app.planning.plan import Goal, plan
 from pawl.core.decision.completion import SNAPSHOT_MAX_AGE_SECONDS
-from pawl.core.model.actions import PointOfNoReturn
+from pawl.core.model.actions import Finalization
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.events import StepDone
 from pawl.core.model.facts.add_ons import at_release, release_of
@@ -19,7 +19,7 @@ from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.version import Minor
 from pawl.core.planning import planner
-from pawl.core.preflight import coredns, invariants
+from pawl.core.rules import coredns, invariants
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
 from support.sampling import sampled
@@ -75,7 +75,7 @@ async def test_etcd_waits_for_approval_after_kubeadm_upgraded_the_first_node(lea
     cluster.world.kubeadm_config = "1.34.3"
     cluster.world.etcd.lead(leader)
     upgrade = await finish(cluster, "1.34.3")
-    (approval,) = (s.action for s in upgrade.steps if isinstance(s.action, PointOfNoReturn))
+    (approval,) = (s.action for s in upgrade.steps if isinstance(s.action, Finalization))
     assert approval.condition.held_back != ("cp-1",)
     assert "no online downgrade" not in approval.consequence
 

@@ -6,7 +6,7 @@ import pytest
 
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import RunListener
-from pawl.core.model.actions import MoveEtcdLeader, PointOfNoReturn, UpgradeControlPlaneNode
+from pawl.core.model.actions import Finalization, MoveEtcdLeader, UpgradeControlPlaneNode
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.events import AnyEvent, Paused, RunStarted, StepDone
 from pawl.core.model.plan import Target
@@ -29,7 +29,7 @@ def kubeadm_cluster(target: Target) -> SimCluster:
 
 @pytest.mark.parametrize(
     ("target", "kind"),
-    [(ETCD, MoveEtcdLeader), (ETCD, PointOfNoReturn), (KUBERNETES, UpgradeControlPlaneNode)],
+    [(ETCD, MoveEtcdLeader), (ETCD, Finalization), (KUBERNETES, UpgradeControlPlaneNode)],
 )
 @virtual
 async def test_broken_link_between_followers_blocks_the_step(target: Target, kind: type) -> None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from pawl.app.operator_commands import accept_regressions
-from pawl.app.plan import Goal
-from pawl.app.plan import plan as compute_plan
-from pawl.app.report import report_on
+from pawl.app.planning.plan import Goal
+from pawl.app.planning.plan import plan as compute_plan
+from pawl.app.reporting.report import report_on
 from pawl.core.model.events import Aborted, NetworkBaseline, Resumed
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.plan import Plan, Target

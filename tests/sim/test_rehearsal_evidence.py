@@ -18,9 +18,9 @@ from msgspec.structs import replace
 from pawl.app.gitops.applying import apply_merged
 from pawl.app.gitops.proposing import propose
 from pawl.app.operator_commands import approve
-from pawl.app.plan import Goal, plan
-from pawl.app.rehearse import Sandbox, rehearse
-from pawl.app.report import report_on
+from pawl.app.planning.plan import Goal, plan
+from pawl.app.rehearsals.rehearse import Sandbox, rehearse
+from pawl.app.reporting.report import report_on
 from pawl.app.run import run
 from pawl.cli.commands.rehearse import offer_rehearsal
 from pawl.core.decision.rehearsal_policy import control_plane_hops

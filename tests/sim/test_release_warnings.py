@@ -10,7 +10,7 @@ from pawl.core.model.plan import Origin, Plan, Target
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.upgrade_record import PreviousVersions
 from pawl.core.planning.planner import plan, plan_rollback
-from pawl.core.preflight import coredns
+from pawl.core.rules import coredns
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from support.sim.clusters import prepare_node_replacement

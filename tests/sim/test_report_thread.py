@@ -7,7 +7,7 @@ from pathlib import Path
 
 import anyio
 
-from pawl.app.report import record_verdict
+from pawl.app.reporting.report import record_verdict
 from pawl.core.adapters.store.sqlite_journal import SqliteJournal
 from pawl.simulator.cluster import SimSession
 from support.sim.clusters import ETCD, fast_cluster

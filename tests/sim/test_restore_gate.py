@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from pawl.app import etcd_restore
+from pawl.app.snapshots import etcd_restore
 from pawl.core.adapters.hosts.connection import RemoteResult
 from pawl.core.model.errors import Fenced, StepFailed
 from pawl.core.planning.rollback.restore import Member, Restore

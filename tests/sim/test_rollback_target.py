@@ -11,7 +11,7 @@ import pytest
 from pawl.cli import exit_codes
 from pawl.core.model.facts.add_ons import KUBE_PROXY, at_release, release_of
 from pawl.core.model.plan import Target
-from pawl.core.preflight.coredns import WORKLOAD as DNS
+from pawl.core.rules.coredns import WORKLOAD as DNS
 from pawl.simulator.cluster import SimCluster
 from support.sim.add_ons import CILIUM, INGRESS, with_add_ons
 from support.sim.drill import API, NEW, OLD, Drill

@@ -13,9 +13,9 @@ from pawl.core.model.facts import edits
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.planning import planner
-from pawl.core.preflight.default_etcd import MINIMUM
-from pawl.core.preflight.drift import detect_drift
 from pawl.core.release_data.store import ReleaseData
+from pawl.core.rules.default_etcd import MINIMUM
+from pawl.core.rules.drift import detect_drift
 from pawl.core.scheduling import predict
 from pawl.simulator.cluster import SimCluster
 from support.sim.errors import POLICY, leftovers

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.core.engine.dependencies import with_dependencies
-from pawl.core.model.actions import BackupEtcd, PointOfNoReturn, StageBinaries, UpgradeApiServer
+from pawl.core.model.actions import BackupEtcd, Finalization, StageBinaries, UpgradeApiServer
 from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import StepDone, StepStarted
@@ -99,7 +99,7 @@ async def test_missing_dependency_blocks_the_plan_and_withdrawn_package_warns() 
 async def test_workers_are_staged_before_the_point_of_no_return() -> None:
     for kubeadm in (False, True):
         actions = [step.action for step in build_plan(SimCluster(kubeadm=kubeadm), TARGET).steps]
-        point = next(i for i, action in enumerate(actions) if isinstance(action, PointOfNoReturn))
+        point = next(i for i, action in enumerate(actions) if isinstance(action, Finalization))
         worker = StageBinaries(host="worker-1", component="kubelet", version="1.37.0")
         assert worker in actions[:point]
         assert not any(isinstance(action, StageBinaries) for action in actions[point:])

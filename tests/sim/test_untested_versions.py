@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from pawl.app.gitops.desired_plan import plan_for_versions
 from pawl.app.operator_commands import approve
-from pawl.app.plan import Goal, plan
+from pawl.app.planning.plan import Goal, plan
 from pawl.app.run import run
 from pawl.core.decision.approvals import approval_names
 from pawl.core.model.errors import Refused
@@ -18,9 +18,9 @@ from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import NEWEST_TESTED
 from pawl.core.planning import render
-from pawl.core.preflight import coredns
 from pawl.core.release_data.store import default_release_data
 from pawl.core.release_data.table import data_version
+from pawl.core.rules import coredns
 from pawl.simulator.cluster import SimCluster
 from support.sim.drill import Drill
 from support.sim.harness import virtual

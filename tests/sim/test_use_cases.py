@@ -9,11 +9,11 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.operator_commands import approve, pause
-from pawl.app.plan import Goal, plan
-from pawl.app.progress import Progress, RunResult
+from pawl.app.planning.plan import Goal, plan
 from pawl.app.rollback import run_rollback
 from pawl.app.rollback_selection import find_rollback
 from pawl.app.run import abort, resume, run
+from pawl.app.runs.progress import Progress, RunResult
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.runner import StopRequest
 from pawl.core.model.errors import JournalLost, Refused

@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 import pytest
 
-from pawl.app.earlier_runs import unaccepted_failure
-from pawl.app.journal_summary import JournalSummary
-from pawl.app.simulation import IN_MEMORY_WORLD
+from pawl.app.reporting.journal_summary import JournalSummary
+from pawl.app.runs.earlier_runs import unaccepted_failure
+from pawl.app.simulated.simulation import IN_MEMORY_WORLD
 from pawl.app.wiring import open_session
 from pawl.core.decision.cluster_status import status_after_run
 from pawl.core.decision.run_notifications import alert_for

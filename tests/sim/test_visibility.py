@@ -14,10 +14,10 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.packs import record_outcomes
-from pawl.app.progress import RunResult
+from pawl.app.reporting.support_bundle import collect
 from pawl.app.run import abort, run
-from pawl.app.support_bundle import collect
+from pawl.app.runs.packs import record_outcomes
+from pawl.app.runs.progress import RunResult
 from pawl.cli.screen import RunScreen
 from pawl.core.decision.activity import current_activity
 from pawl.core.engine.run_journal import read_run_state

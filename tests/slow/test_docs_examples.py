@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 from record_demo import record
 
-from pawl.app.demo import create
+from pawl.app.simulated.demo import create
 from pawl.cli.commands.demo import SCENARIOS
 from support.paths import ROOT
 

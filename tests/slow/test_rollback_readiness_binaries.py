@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.rehearsal_inputs import as_rollback
+from pawl.app.rehearsals.inputs import as_rollback
 from pawl.check.adapters.rollback import check_objects
 from pawl.check.adapters.scan import storage_versions
 from pawl.check.adapters.scan.live import LiveObjects

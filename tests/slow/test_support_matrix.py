@@ -8,16 +8,16 @@ from msgspec.structs import replace
 from support_matrix import Upgrade, simulated_upgrades
 
 from lab.kubeadm.kubespray import BINARIES
-from pawl.app.plan import Goal, plan
+from pawl.app.planning.plan import Goal, plan
 from pawl.app.run import run
 from pawl.core.model.actions import Soak
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.model.version import Minor, Version
-from pawl.core.preflight import default_etcd, invariants
-from pawl.core.preflight.versions import running
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.release_data.store import default_release_data
+from pawl.core.rules import default_etcd, invariants
+from pawl.core.rules.versions import running
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 

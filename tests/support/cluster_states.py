@@ -1,7 +1,7 @@
 """Builds cluster states for tests. `cluster()` returns a healthy, complete and consistent state.
 
 Derive other states from it with `msgspec.structs.replace`, or by projecting steps with
-`pawl.core.preflight.invariants`.
+`pawl.core.rules.invariants`.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ import msgspec
 import yaml
 from msgspec.structs import replace
 
-from pawl.app.launch import Launcher
+from pawl.app.runs.launch import Launcher
 from pawl.core.adapters.config import load_config
 from pawl.core.adapters.store import FileLock, SqliteJournal
 from pawl.core.decision.cluster_status import ClusterStatus

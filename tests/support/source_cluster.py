@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.facts.flags import with_emulation
 from pawl.core.model.version import Version
-from pawl.core.preflight.skew import can_emulate
+from pawl.core.rules.skew import can_emulate
 from pawl.rehearsal.client import Client, list_objects, observe
 from pawl.rehearsal.control_plane import SandboxControlPlane
 from pawl.rehearsal.inputs import Component, ControlPlane, Hop, Inputs

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from pawl.app import workloads as app
+from pawl.app.planning import workloads as app
 from pawl.core.adapters.documents.trees import Unparsable
 from pawl.core.adapters.documents.values import documents
 from pawl.core.drain.inventory.node_filters import DAEMON_TOLERATIONS, node_mismatch

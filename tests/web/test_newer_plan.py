@@ -9,7 +9,7 @@ import anyio
 from msgspec.structs import replace
 
 from pawl.app.operator_commands import record_plan_author
-from pawl.app.selection import select_run
+from pawl.app.runs.selection import select_run
 from pawl.app.wiring import open_session
 from pawl.core.model.plan import Plan
 from support.sites import RecordingLauncher, Site, signed_in_client, status_of

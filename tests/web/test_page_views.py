@@ -21,9 +21,9 @@ import httpx2
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.launch import LAUNCH_FILE, Launcher
 from pawl.app.operator_commands import record_plan_author
-from pawl.app.report import record_verdict
+from pawl.app.reporting.report import record_verdict
+from pawl.app.runs.launch import LAUNCH_FILE, Launcher
 from pawl.app.wiring import open_session
 from pawl.core.adapters.store import SqliteJournal
 from pawl.core.engine.identity import holder_identity

@@ -9,7 +9,7 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.app.launch import LAUNCH_FILE
+from pawl.app.runs.launch import LAUNCH_FILE
 from pawl.core.decision.run_notifications import alert_for
 from pawl.core.engine.identity import holder_identity
 from pawl.core.model.events import Aborted, Paused

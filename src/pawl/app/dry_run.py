@@ -5,7 +5,7 @@ from __future__ import annotations
 import anyio.to_thread
 import msgspec
 
-from pawl.app.selection import select_run
+from pawl.app.runs.selection import select_run
 from pawl.core.decision.dead_workers import exclusion
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.model.errors import Refused, Unreachable

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pawl.app.launch import has_live_runner
-from pawl.app.selection import load_plan, require_same_cluster, require_unfinished
+from pawl.app.runs.launch import has_live_runner
+from pawl.app.runs.selection import load_plan, require_same_cluster, require_unfinished
 from pawl.core.decision.approvals import approval_names, approval_request
 from pawl.core.decision.rehearsal_policy import rehearsal_blocker
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
@@ -28,7 +28,7 @@ from pawl.core.scheduling.scheduling import OVERRIDE_APPROVAL
 
 if TYPE_CHECKING:  # importing these at runtime would load the whole upgrade engine
     from pawl.app.cluster import Cluster
-    from pawl.app.report import PromotionBlocker
+    from pawl.app.reporting.report import PromotionBlocker
     from pawl.core.engine.cluster_ports import ClusterPorts
 
 

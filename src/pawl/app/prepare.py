@@ -6,11 +6,11 @@ from anyio.abc import TaskGroup
 from msgspec.structs import replace
 
 from pawl.app.cluster import Cluster
-from pawl.app.execution import StopListener, no_stop_listener, with_runner
-from pawl.app.monitoring import monitored
-from pawl.app.plan_verification import verified_plan
-from pawl.app.progress import SILENT, Progress, RunResult
-from pawl.app.selection import require_same_cluster, select_run
+from pawl.app.planning.plan_verification import verified_plan
+from pawl.app.runs.execution import StopListener, no_stop_listener, with_runner
+from pawl.app.runs.monitoring import monitored
+from pawl.app.runs.progress import SILENT, Progress, RunResult
+from pawl.app.runs.selection import require_same_cluster, select_run
 from pawl.core.decision import approvals
 from pawl.core.engine.effects import EffectHook
 from pawl.core.engine.preparation import staging_steps

@@ -6,21 +6,21 @@ from itertools import takewhile
 
 import msgspec
 
-from pawl.app import own_plans
 from pawl.app.cluster import Cluster
-from pawl.app.execution import (
+from pawl.app.operator_commands import approve
+from pawl.app.planning import own_plans
+from pawl.app.planning.observe import RETRY_DELAY_SECONDS
+from pawl.app.rollback_selection import select_rollback
+from pawl.app.rollbacks.history import History, read_history
+from pawl.app.rollbacks.planning import is_readable, plan_for_target
+from pawl.app.runs.execution import (
     StopListener,
     abort_upgrade_run,
     execute_run,
     no_stop_listener,
 )
-from pawl.app.observe import RETRY_DELAY_SECONDS
-from pawl.app.operator_commands import approve
-from pawl.app.progress import SILENT, Progress, RunResult
-from pawl.app.rollback_history import History, read_history
-from pawl.app.rollback_planning import is_readable, plan_for_target
-from pawl.app.rollback_selection import select_rollback
-from pawl.app.selection import new_run_id
+from pawl.app.runs.progress import SILENT, Progress, RunResult
+from pawl.app.runs.selection import new_run_id
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.actions import InstallAddOn, UpgradeAddOns, UpgradeKubeProxy
 from pawl.core.model.actions.groups import GroupAction
@@ -32,7 +32,7 @@ from pawl.core.planning import overview
 from pawl.core.planning.rollback.advice import latest_change
 from pawl.core.planning.rollback.records import records_of
 from pawl.core.planning.rollback.target import RollbackRequest, previous_versions
-from pawl.core.preflight.excluded_workers import workers_of
+from pawl.core.rules.excluded_workers import workers_of
 
 AUTOMATIC_ROLLBACK_ACTOR = "policy.metric_checks.on_fail"
 """The name recorded as the approver of an automatic rollback."""

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from pawl.app.check.release_data import release_data_for
 from pawl.app.cluster import Cluster
-from pawl.app.releases import known_releases
-from pawl.app.report import recent_runs
-from pawl.app.rollback_history import History, journal_run, read_history
-from pawl.app.rollback_planning import is_readable, plan_for_target
-from pawl.app.rollback_restore import (
+from pawl.app.planning.releases import known_releases
+from pawl.app.reporting.report import recent_runs
+from pawl.app.rollbacks.history import History, journal_run, read_history
+from pawl.app.rollbacks.planning import is_readable, plan_for_target
+from pawl.app.rollbacks.restore import (
     Restore,
     must_revert_first,
     prepare_restore,
@@ -40,12 +40,12 @@ from pawl.core.planning.rollback.paths import describe_failed_rehearsal
 from pawl.core.planning.rollback.target import RollbackRequest, choose_target, previous_etcd
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.ports.lock import check_free
-from pawl.core.preflight import canary, etcd
-from pawl.core.preflight.down_components import has_outage, with_unlisted_members
-from pawl.core.preflight.excluded_workers import workers_of
-from pawl.core.preflight.rollback_limits import api_server_versions, downgrade_blocker
-from pawl.core.preflight.versions import version_of
 from pawl.core.release_data.rows import latest_patches_by_minor
+from pawl.core.rules import canary, etcd
+from pawl.core.rules.down_components import has_outage, with_unlisted_members
+from pawl.core.rules.excluded_workers import workers_of
+from pawl.core.rules.rollback_limits import api_server_versions, downgrade_blocker
+from pawl.core.rules.versions import version_of
 
 LATEST = RollbackRequest()
 
@@ -261,7 +261,7 @@ def _is_unambiguous(
         return False
     if not reverts_finalization(state, target):
         return True
-    approvals = (s for s in plan.steps if s.is_point_of_no_return)
+    approvals = (s for s in plan.steps if s.is_finalization)
     hop = f"control-plane/{record.minor}."
     has_finalized = all(view.step(s.id).done for s in approvals if s.id.startswith(hop))
     return has_finalized and view.outcome not in ENDED

@@ -9,18 +9,23 @@ from msgspec.structs import replace
 
 from pawl.app import operator_commands
 from pawl.app.cluster import Cluster
-from pawl.app.execution import (
+from pawl.app.rollback import continue_after_repair, roll_back_if_checks_failed
+from pawl.app.runs.execution import (
     StopListener,
     execute_plan,
     execute_run,
     no_stop_listener,
     stop_prober,
 )
-from pawl.app.launch import has_live_runner
-from pawl.app.monitoring import monitored, with_heartbeat
-from pawl.app.progress import SILENT, Progress, RunResult
-from pawl.app.rollback import continue_after_repair, roll_back_if_checks_failed
-from pawl.app.selection import plan_to_resume, require_same_cluster, require_unfinished, select_run
+from pawl.app.runs.launch import has_live_runner
+from pawl.app.runs.monitoring import monitored, with_heartbeat
+from pawl.app.runs.progress import SILENT, Progress, RunResult
+from pawl.app.runs.selection import (
+    plan_to_resume,
+    require_same_cluster,
+    require_unfinished,
+    select_run,
+)
 from pawl.core.decision import approvals
 from pawl.core.engine.concurrent import with_background_task
 from pawl.core.engine.effects import EffectHook

@@ -43,7 +43,7 @@ async def open_session(
         if config.simulator is None:
             yield Session(config, found, stack, files)
         else:
-            from pawl.app.simulation import SimulatedSession
+            from pawl.app.simulated.simulation import SimulatedSession
 
             yield SimulatedSession(config, found, stack, files)
 

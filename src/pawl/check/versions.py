@@ -24,8 +24,8 @@ from pawl.core.model.durations import format_duration
 from pawl.core.model.plural import counted
 from pawl.core.model.settings.schedule import Schedule
 from pawl.core.model.version import Minor
-from pawl.core.preflight import skew
 from pawl.core.release_data.rows import Release, minor_sort_key
+from pawl.core.rules import skew
 from pawl.core.scheduling.windows import FOREVER, format_local_time, openings, zone_of
 
 YEAR = timedelta(days=365)

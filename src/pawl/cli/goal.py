@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import cast, get_args
 
-from pawl.app.plan import PARTS, Goal
-from pawl.app.releases import is_release
+from pawl.app.planning.plan import PARTS, Goal
+from pawl.app.planning.releases import is_release
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.plan import KEEP
 from pawl.core.model.settings.hooks import RebootPolicy

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 import anyio
 
-from pawl.app.progress import Progress, RunResult
+from pawl.app.runs.progress import Progress, RunResult
 from pawl.cli import exit_codes
 from pawl.core.engine.runner import StopRequest
 from pawl.core.model.events import AnyEvent

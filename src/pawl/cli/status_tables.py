@@ -20,9 +20,9 @@ from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.model.similar_findings import merge_unread
 from pawl.core.planning.early_emulation import next_steps
-from pawl.core.preflight import skew
-from pawl.core.preflight.access_gaps import access_gaps
-from pawl.core.preflight.down_components import describe_outage
+from pawl.core.rules import skew
+from pawl.core.rules.access_gaps import access_gaps
+from pawl.core.rules.down_components import describe_outage
 from pawl.output.paragraph import Paragraph
 
 DAY = 86400.0

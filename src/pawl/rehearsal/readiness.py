@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.version import Minor
-from pawl.core.preflight.rollback_findings import field_finding, hidden_object, is_system_object
+from pawl.core.rules.rollback_findings import field_finding, hidden_object, is_system_object
 from pawl.rehearsal.comparison import Comparison
 from pawl.rehearsal.inputs import Inputs
 from pawl.rehearsal.objects import is_generated, lost_fields

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.version import Minor, Version
-from pawl.core.preflight import etcd
+from pawl.core.rules import etcd
 
 if TYPE_CHECKING:
     from pawl.simulator.machine import SimHost

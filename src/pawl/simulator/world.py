@@ -28,7 +28,7 @@ from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.version import Minor
 from pawl.core.ports.lease import LeaseRecord
-from pawl.core.preflight import skew
+from pawl.core.rules import skew
 from pawl.simulator import watchdog
 from pawl.simulator.etcd import SimEtcd
 from pawl.simulator.group import SimGroup

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pawl.app import operator_commands
-from pawl.app.launch import Launcher
+from pawl.app.runs.launch import Launcher
 from pawl.core.model.errors import PawlError
 from pawl.core.model.plan import ForeignPlan, Plan
 from pawl.web.access import Forbidden, Permissions

@@ -11,8 +11,8 @@ import anyio
 from anyio import to_thread
 from anyio.lowlevel import checkpoint
 
-from pawl.app.launch import Launcher
-from pawl.app.notifications import notify_status
+from pawl.app.reporting.notifications import notify_status
+from pawl.app.runs.launch import Launcher
 from pawl.core.decision.cluster_status import COMPLETED, KINDS, NEEDS_OPERATOR
 from pawl.core.model.errors import PawlError
 from pawl.core.model.plan import Plan

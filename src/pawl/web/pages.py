@@ -23,7 +23,7 @@ from pawl.core.decision import approvals
 from pawl.core.decision.cluster_status import KINDS, NEEDS_OPERATOR, ClusterStatus, Kind
 from pawl.core.decision.rehearsal_policy import rehearsal_blocker
 from pawl.core.decision.run_notifications import alert_for
-from pawl.core.model.actions import PointOfNoReturn
+from pawl.core.model.actions import Finalization
 from pawl.core.model.actions.action import ComponentAction
 from pawl.core.model.durations import format_duration
 from pawl.core.model.findings import Finding
@@ -300,7 +300,7 @@ def plan_page(
     checkpoints = [
         (number, s.action)
         for number, s in enumerate(shown_plan.steps, 1)
-        if isinstance(s.action, PointOfNoReturn)
+        if isinstance(s.action, Finalization)
     ]
     evidence = context.view if context else tracked.summary.plan_approvals
     rehearsed = evidence.rehearsals.get(shown_plan.digest)

@@ -28,8 +28,8 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from pawl.app.launch import Launcher
-from pawl.app.report import read_report
+from pawl.app.reporting.report import read_report
+from pawl.app.runs.launch import Launcher
 from pawl.core.model.errors import PawlError
 from pawl.core.model.page import SHARED_TEMPLATES
 from pawl.core.report.html import render as render_report

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from pawl.app.journal_summary import JournalSummary
-from pawl.app.launch import (
+from pawl.app.reporting.journal_summary import JournalSummary
+from pawl.app.runs.launch import (
     exited_process_output,
     has_launched_process,
     has_live_runner,

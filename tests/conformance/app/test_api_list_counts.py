@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from pawl.app.check.notify import scan_and_notify
-from pawl.app.plan import Goal, plan
+from pawl.app.planning.plan import Goal, plan
+from pawl.app.reporting.status import status
 from pawl.app.session.complete import Session
-from pawl.app.status import status
 from pawl.core.adapters.kube.objects import METADATA_LIST, IgnoredResponse
 from pawl.core.model.errors import Refused
 from pawl.core.model.kube.kinds import OPTIONAL, PATHS

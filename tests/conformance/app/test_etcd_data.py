@@ -12,7 +12,7 @@ from typing import NamedTuple
 import anyio
 import pytest
 
-from pawl.app.etcd_data import SnapshotInfo, origin_mismatch, read_snapshot
+from pawl.app.snapshots.etcd_data import SnapshotInfo, origin_mismatch, read_snapshot
 from pawl.core.adapters.etcd.database import read_database
 from pawl.core.planning.rollback.restore import Member
 from support.kube_apiserver import api_server

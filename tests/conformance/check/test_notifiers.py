@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.notifications import notify_status, run_notifications
+from pawl.app.reporting.notifications import notify_status, run_notifications
 from pawl.app.wiring import open_session
 from pawl.check.adapters.notify import (
     EmailNotifier,

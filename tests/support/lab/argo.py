@@ -19,7 +19,7 @@ from lab.cluster import Lab
 from lab.kubeadm.registry import BIN
 from lab.store import write
 from pawl import __version__
-from pawl.app import demo
+from pawl.app.simulated import demo
 from pawl.simulator.storage import FILE_NAME
 from support.lab.ecosystem import images, workloads
 from support.lab.ecosystem.cluster import ApplicationCluster

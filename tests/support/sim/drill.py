@@ -23,7 +23,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from pawl.app.simulation import IN_MEMORY_WORLD
+from pawl.app.simulated.simulation import IN_MEMORY_WORLD
 from pawl.cli.application import app
 from pawl.cli.main import exit_code
 from pawl.core.model.errors import PawlError

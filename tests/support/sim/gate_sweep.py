@@ -21,7 +21,7 @@ from typing import Any
 from msgspec.structs import replace
 
 import pawl.core.steps
-from pawl.app.plan import plan_with_state
+from pawl.app.planning.plan import plan_with_state
 from pawl.core.engine.context import Context
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state

@@ -7,15 +7,15 @@ import random
 from msgspec.structs import replace
 
 from pawl.core.engine.run_journal import RunListener
-from pawl.core.model.actions import PointOfNoReturn
+from pawl.core.model.actions import Finalization
 from pawl.core.model.events import AnyEvent, StepDone
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, at_release, name_of, release_of
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.layout import CONTROL_PLANE, BinaryConfig
 from pawl.core.model.version import Minor
-from pawl.core.preflight import coredns
-from pawl.core.preflight.versions import running
+from pawl.core.rules import coredns
+from pawl.core.rules.versions import running
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.hosts import coredns_of
 from pawl.simulator.world import World
@@ -140,6 +140,6 @@ class ApprovalTracker(RunListener):
 
     def event(self, event: AnyEvent) -> None:
         action = self._actions[event.step] if isinstance(event, StepDone) else None
-        if isinstance(action, PointOfNoReturn):
+        if isinstance(action, Finalization):
             named = {minor for minor in self._world.unapproved if str(minor) in action.consequence}
             self._world.unapproved -= named

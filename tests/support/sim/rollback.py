@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import asdict
 
 from pawl.app import rollback_selection
-from pawl.app.rollback_history import read_history
-from pawl.app.rollback_restore import Restore
 from pawl.app.rollback_selection import RollbackSelection
+from pawl.app.rollbacks.history import read_history
+from pawl.app.rollbacks.restore import Restore
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.facts import markers

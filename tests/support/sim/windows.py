@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pawl.app.operator_commands import approve
-from pawl.app.plan import Goal, plan
+from pawl.app.planning.plan import Goal, plan
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.simulator.cluster import SimSession
 

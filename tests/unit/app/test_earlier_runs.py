@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.earlier_runs import require_not_canceled, unaccepted_failure, unaccepted_problems
 from pawl.app.operator_commands import accept
-from pawl.app.plan import Goal
-from pawl.app.report import promotion_blocker
+from pawl.app.planning.plan import Goal
+from pawl.app.reporting.report import promotion_blocker
+from pawl.app.runs.earlier_runs import require_not_canceled, unaccepted_failure, unaccepted_problems
 from pawl.app.session.complete import Session
 from pawl.app.wiring import open_session
 from pawl.core.model.errors import Refused

@@ -12,7 +12,7 @@ import yaml
 from msgspec.structs import replace
 
 from lab.kubeadm.kubespray import BINARIES
-from pawl.app.plan import Goal, compute_plan
+from pawl.app.planning.plan import Goal, compute_plan
 from pawl.core.adapters.config.kubespray import find_checkout
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts import edits

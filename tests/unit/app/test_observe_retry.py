@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.check.plan_evidence import validate_flags_on_hosts
-from pawl.app.observe import observe_with_retry
+from pawl.app.planning.observe import observe_with_retry
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import Unread

@@ -23,7 +23,7 @@ from pawl.app.check.plan_evidence import (
     upgrade_path,
 )
 from pawl.app.check.waivers import acknowledge
-from pawl.app.plan import ChecksumPinner, compute_plan, skipped_checks
+from pawl.app.planning.plan import ChecksumPinner, compute_plan, skipped_checks
 from pawl.check.adapters.manifests import changelogs
 from pawl.check.changelog.facts import ApiFacts
 from pawl.check.inventory.facts import Container, InventoryFacts, WorkloadFact

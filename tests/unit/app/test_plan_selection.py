@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.selection import load_plan
+from pawl.app.runs.selection import load_plan
 from pawl.core.model.plan import Target, encode
 from pawl.core.planning.planner import plan
 from pawl.simulator.journal import MemoryJournal

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.operator_commands import accept
-from pawl.app.report import promotion_blocker
+from pawl.app.reporting.report import promotion_blocker
 from pawl.app.wiring import open_session
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.events import PackResults

@@ -9,8 +9,8 @@ import pytest
 from markdown_it import MarkdownIt
 
 from pawl.app.check.inventory import owner_lookup
-from pawl.app.demo import DemoCluster, create
-from pawl.app.kubectl import installed_kubectl
+from pawl.app.planning.kubectl import installed_kubectl
+from pawl.app.simulated.demo import DemoCluster, create
 from pawl.check.inventory.facts import InventoryFacts, WorkloadFact
 from pawl.check.ownership import OwnerRule, Ownership
 from pawl.cli.commands.demo import NEW, SCENARIOS

@@ -15,9 +15,9 @@ from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, EtcdMember, Node
 from pawl.core.model.settings.schedule import Freeze, Schedule, Window
 from pawl.core.model.version import Minor
-from pawl.core.preflight.versions import running
 from pawl.core.release_data.rows import Release
 from pawl.core.release_data.store import default_release_data
+from pawl.core.rules.versions import running
 from support.fake_releases import release_server
 
 

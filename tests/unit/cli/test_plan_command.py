@@ -12,8 +12,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.plan import Goal, compute_plan, past_step_durations, resolve_target
-from pawl.app.releases import releases_by_minor
+from pawl.app.planning.plan import Goal, compute_plan, past_step_durations, resolve_target
+from pawl.app.planning.releases import releases_by_minor
 from pawl.cli.application import app
 from pawl.cli.commands.plan import format_plan, refusal_code
 from pawl.cli.commands.plan import plan as command

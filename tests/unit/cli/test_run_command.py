@@ -17,12 +17,12 @@ import yaml
 from msgspec.structs import replace
 
 from pawl.app.dry_run import DryRunResult
-from pawl.app.execution import run_with_prober
-from pawl.app.launch import active_run_notice
-from pawl.app.progress import Progress, RunResult
-from pawl.app.rollback_restore import Restore
 from pawl.app.rollback_selection import RollbackSelection
-from pawl.app.selection import select_run
+from pawl.app.rollbacks.restore import Restore
+from pawl.app.runs.execution import run_with_prober
+from pawl.app.runs.launch import active_run_notice
+from pawl.app.runs.progress import Progress, RunResult
+from pawl.app.runs.selection import select_run
 from pawl.cli import exit_codes
 from pawl.cli.commands.rollback import _describe_restore
 from pawl.cli.commands.run import print_dry_run

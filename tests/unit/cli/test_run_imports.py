@@ -9,7 +9,7 @@ from pathlib import Path
 import anyio
 import yaml
 
-from pawl.app import own_plans
+from pawl.app.planning import own_plans
 from pawl.app.wiring import open_session
 from support.pki import credentials
 from support.sites import Site

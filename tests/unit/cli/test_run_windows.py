@@ -11,7 +11,7 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.app.launch import LOG_FILE, Launcher
+from pawl.app.runs.launch import LOG_FILE, Launcher
 from pawl.cli.commands.run import run_in_windows
 from pawl.cli.main import main
 from pawl.cli.screen import RunScreen

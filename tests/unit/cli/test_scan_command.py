@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from pawl.app.check.release_data import release_data_for
 from pawl.app.check.scanning import scan_live
-from pawl.app.releases import known_releases
+from pawl.app.planning.releases import known_releases
 from pawl.check.lint.finding import Report
 from pawl.check.ports.scan import FactSink
 from pawl.check.scan.api_verdicts import ApiVerdicts

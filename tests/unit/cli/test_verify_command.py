@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.factories.measuring import MetricsWiring
-from pawl.app.verify import split_nodes
+from pawl.app.reporting.verify import split_nodes
 from pawl.cli.main import exit_code
 from pawl.core.model.errors import ConfigError, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Unread

@@ -24,8 +24,8 @@ PINNED = re.compile(
 )
 EXCEPTIONS = {
     "app/discovery/terraform.py": (1, "`pawl init` only reads the module"),
-    "app/kubectl.py": (1, "gets an empty kubeconfig"),
-    "app/launch.py": (1, "`pawl run` opens its own session"),
+    "app/planning/kubectl.py": (1, "gets an empty kubeconfig"),
+    "app/runs/launch.py": (1, "`pawl run` opens its own session"),
     "check/adapters/manifests/renderer.py": (1, "renders local files"),
     "cli/commands/demo.py": (1, "uses the simulator"),
     "core/adapters/artifacts/packages/openpgp.py": (1, "gpgv"),

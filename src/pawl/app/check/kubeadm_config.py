@@ -17,9 +17,9 @@ from pawl.core.formats.yaml_node import Node
 from pawl.core.model.facts.flags import value_of
 from pawl.core.model.findings import Finding, finding
 from pawl.core.model.version import Minor
-from pawl.core.preflight import skew
-from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
 from pawl.core.release_data.store import ReleaseData
+from pawl.core.rules import skew
+from pawl.core.rules.kubeadm_manifests import KubeadmConfig
 
 KIND = "ClusterConfiguration"
 KUBEADM_KEYS = ("apiVersion", "kind", "featureGates")

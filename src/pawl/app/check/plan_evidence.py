@@ -18,8 +18,8 @@ from msgspec.structs import replace
 from pawl.app.check.changelog import urgent_notes
 from pawl.app.check.release_data import load_addon_table
 from pawl.app.check.waivers import load_acknowledgments
-from pawl.app.helm_charts import planned_chart_findings, preview_charts
-from pawl.app.restart_checks import with_restart_checks
+from pawl.app.planning.helm_charts import planned_chart_findings, preview_charts
+from pawl.app.planning.restart_checks import with_restart_checks
 from pawl.check.changelog.applicability import evaluate_notes
 from pawl.check.changelog.facts import ApiFacts, Facts
 from pawl.check.lint.finding import LintFinding
@@ -40,14 +40,14 @@ from pawl.core.model.release_notes import Acknowledgement
 from pawl.core.model.settings.layout import CLOUD_CONTROLLER, WORKER
 from pawl.core.model.version import Minor, Version, release_prefix
 from pawl.core.model.version_table import IPVS_DEPRECATED_SINCE, NEWEST_TESTED
-from pawl.core.preflight import skew
-from pawl.core.preflight.add_ons import schedules, served_minors
 from pawl.core.preflight.checks.in_use import CONTROL_PLANE
-from pawl.core.preflight.container_runtime import with_planned_runtimes
-from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.add_on_matrix import Addon
 from pawl.core.release_data.store import ReleaseData
+from pawl.core.rules import skew
+from pawl.core.rules.add_ons import schedules, served_minors
+from pawl.core.rules.container_runtime import with_planned_runtimes
+from pawl.core.rules.kubeadm_manifests import KubeadmConfig
 
 if TYPE_CHECKING:
     from pawl.core.ports.hosts import Runtime

@@ -14,16 +14,16 @@ from functools import partial
 from pathlib import Path
 
 from pawl.app.cluster import Cluster
-from pawl.app.execution import StopListener, no_stop_listener
 from pawl.app.gitops import history, versions_file
 from pawl.app.gitops.desired_plan import out_of_band_upgrade_errors, plan_for_versions
 from pawl.app.gitops.reverting import plan_revert
 from pawl.app.gitops.terraform_changes import apply_terraform
 from pawl.app.operator_commands import approve
-from pawl.app.progress import SILENT, Progress, RunResult
-from pawl.app.rehearse import rehearse
+from pawl.app.rehearsals.rehearse import rehearse
 from pawl.app.rollback import run_rollback
 from pawl.app.run import run
+from pawl.app.runs.execution import StopListener, no_stop_listener
+from pawl.app.runs.progress import SILENT, Progress, RunResult
 from pawl.core.decision.rehearsal_policy import needs_rehearsal
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused

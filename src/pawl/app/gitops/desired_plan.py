@@ -6,7 +6,7 @@ from pathlib import Path
 
 from pawl.app.cluster import Cluster
 from pawl.app.gitops.versions_file import DesiredVersions, committed_versions, pinned_releases
-from pawl.app.plan import Goal, plan
+from pawl.app.planning.plan import Goal, plan
 from pawl.core.model.plan import Plan
 from pawl.core.model.version import Version
 from pawl.infra.ports.repository import Repository

@@ -13,7 +13,7 @@ from pawl.app.cluster import Cluster
 from pawl.app.factories.store import shared_database
 from pawl.app.gitops import history, versions_file
 from pawl.app.gitops.versions_file import DesiredVersions
-from pawl.app.report import installing_runs, report_on
+from pawl.app.reporting.report import installing_runs, report_on
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import Refused
 from pawl.core.model.text import markdown

@@ -7,14 +7,14 @@ import msgspec
 from pawl.app.cluster import Cluster
 from pawl.app.gitops import history
 from pawl.app.gitops.versions_file import DesiredVersions
-from pawl.app.rollback_history import History, read_history
 from pawl.app.rollback_selection import rehearsal_blocker, select_rollback
+from pawl.app.rollbacks.history import History, read_history
 from pawl.core.model.errors import Refused
 from pawl.core.model.plan import KEEP, Plan, Target
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning.etcd import needs_downgrade, pending_cluster_minor
 from pawl.core.planning.rollback.target import RollbackRequest
-from pawl.core.preflight import etcd, rollback_limits
+from pawl.core.rules import etcd, rollback_limits
 
 
 class Revert(msgspec.Struct, frozen=True, kw_only=True):

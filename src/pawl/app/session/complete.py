@@ -107,7 +107,7 @@ class Session(ApiSession):
     async def rollback_findings(
         self, state: ClusterState, plan: Plan, *, rehearse: bool
     ) -> tuple[list[Finding], str]:
-        from pawl.app.rollback_readiness import check_again
+        from pawl.app.rollbacks.readiness import check_again
 
         return await check_again(self, plan, state, rehearse=rehearse)
 

@@ -15,9 +15,9 @@ from pawl.core.model.facts.add_ons import CLOUD_CONTROLLER_UNIT, release_of
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding, Severity, Subject, finding
 from pawl.core.model.version import Minor
-from pawl.core.preflight.add_ons import Schedule
-from pawl.core.preflight.skew import CONTROLLER_OLDER
 from pawl.core.release_data.add_on_matrix import Addon, cloud_controller_minor
+from pawl.core.rules.add_ons import Schedule
+from pawl.core.rules.skew import CONTROLLER_OLDER
 
 
 def skew_findings(

@@ -12,10 +12,10 @@ from pawl.check.ownership import Ownership
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.findings import Finding
 from pawl.core.model.version import Minor
-from pawl.core.preflight.add_ons import Schedule
 from pawl.core.release_data import add_on_matrix
 from pawl.core.release_data.queries import require_known_minor
 from pawl.core.release_data.store import ReleaseData
+from pawl.core.rules.add_ons import Schedule
 
 
 def build_inventory(

@@ -10,8 +10,8 @@ from pawl.check.inventory import compat
 from pawl.check.inventory.report import Client
 from pawl.core.model.facts.add_ons import release_of
 from pawl.core.model.version import Minor
-from pawl.core.preflight.add_ons import Schedule
 from pawl.core.release_data import add_on_matrix
+from pawl.core.rules.add_ons import Schedule
 
 
 def with_planned_hops(

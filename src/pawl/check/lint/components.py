@@ -1,7 +1,7 @@
 """Check the flags and configuration files of Kubernetes components in manifests.
 
 A single removed flag or feature gate prevents a component from starting. The rules are shared with
-`pawl.core.preflight.removed`, which checks the files on hosts.
+`pawl.core.rules.removed`, which checks the files on hosts.
 """
 
 from __future__ import annotations
@@ -119,7 +119,7 @@ class Components:
         from pawl.core.formats.host_config.documents import document
         from pawl.core.formats.host_config.units import flags_of
         from pawl.core.model.facts.host_config import HostUse
-        from pawl.core.preflight import removed
+        from pawl.core.rules import removed
 
         flags = [f for name, words in starts for f in flags_of(name, [(w, "") for w in words])]
         documents = (document(info.node, *configures, ""),) if configures else ()

@@ -12,8 +12,8 @@ from pawl.check.ownership import Ownership
 from pawl.check.rollback.versions import is_newer, runtime_config
 from pawl.core.model.findings import Finding, Location, Subject, finding
 from pawl.core.model.version import Version
-from pawl.core.preflight import removed
 from pawl.core.release_data import add_on_matrix
+from pawl.core.rules import removed
 
 _NFTABLES_GATE = "NFTablesProxyMode"
 

@@ -15,13 +15,13 @@ from pawl.check.scan.facts import UnreadableObjects
 from pawl.check.scan.storage_versions import AtRiskResource
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plural import counted
-from pawl.core.preflight.rollback_findings import (
+from pawl.core.release_data.rows import Api, NewField
+from pawl.core.rules.rollback_findings import (
     client_writes,
     field_finding,
     hidden_object,
     is_system_object,
 )
-from pawl.core.release_data.rows import Api, NewField
 
 
 class ObjectCheck:

@@ -69,15 +69,15 @@ def versions(
         pawl check versions --current 1.35 --refresh
     """
     from pawl.app.check.release_data import load_release_data, release_data_for
-    from pawl.app.releases import known_releases
+    from pawl.app.planning.releases import known_releases
     from pawl.check.adapters.manifests import latest_patches
     from pawl.check.versions import MinimumAges, advise, to_icalendar
     from pawl.cli.facts import load_state
     from pawl.core.adapters.config import find_config_if_any, load_config
     from pawl.core.model.dates import is_iso_date, iso_date
     from pawl.core.model.errors import ConfigError, Unreachable
-    from pawl.core.preflight.versions import running
     from pawl.core.release_data.rows import minor_sort_key
+    from pawl.core.rules.versions import running
 
     problems = [
         f"{name} {days}: must be a number of days from 0 to {MAX_MIN_AGE_DAYS}"

@@ -184,7 +184,7 @@ async def images(
         pawl artifact images
         pawl artifact images plan.json
     """
-    from pawl.app.selection import select_plan
+    from pawl.app.runs.selection import select_plan
     from pawl.app.wiring import open_session
     from pawl.core.planning.plan_releases import plan_images
 

@@ -17,7 +17,7 @@ from typing import Annotated, Literal
 from cyclopts import Parameter
 from rich.text import Text
 
-from pawl.app.demo import DemoCluster, create
+from pawl.app.simulated.demo import DemoCluster, create
 from pawl.cli import exit_codes
 from pawl.core.adapters.config.find import VARIABLE
 from pawl.core.model.errors import ConfigError, PawlError

@@ -11,8 +11,9 @@ from typing import Annotated
 import msgspec
 from cyclopts import App, Parameter
 
-from pawl.app import etcd_restore, wiring
-from pawl.app.etcd_restore import PreparedRestore, RestoreResult
+from pawl.app import wiring
+from pawl.app.snapshots import etcd_restore
+from pawl.app.snapshots.etcd_restore import PreparedRestore, RestoreResult
 from pawl.cli import exit_codes, tabular
 from pawl.cli.options import ConfigFile, Output
 from pawl.core.model.errors import Refused

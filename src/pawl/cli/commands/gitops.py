@@ -12,12 +12,12 @@ from cyclopts import App, Parameter
 from msgspec.structs import replace
 
 from pawl.app import wiring
-from pawl.app.earlier_runs import unaccepted_failure
 from pawl.app.gitops import versions_file
 from pawl.app.gitops.applying import apply_merged
 from pawl.app.gitops.promotion import ProposedChange, promote, revert
 from pawl.app.gitops.proposing import describe_checkout, propose
-from pawl.app.monitoring import with_heartbeat
+from pawl.app.runs.earlier_runs import unaccepted_failure
+from pawl.app.runs.monitoring import with_heartbeat
 from pawl.cli import exit_codes
 from pawl.cli.commands import rehearse as rehearse_command
 from pawl.cli.commands.plan import refusal_code

@@ -27,7 +27,7 @@ from pawl.output import terminal
 from pawl.output.wrapping import print_error, wrap
 
 if TYPE_CHECKING:
-    from pawl.app.plan import Goal
+    from pawl.app.planning.plan import Goal
     from pawl.core.ports.artifacts import ArtifactProgress
 
 Output = Literal["text", "table", "json", "yaml", "markdown"]
@@ -137,10 +137,10 @@ async def plan_live(
     given: Path | None, goal: Goal, without: Sequence[str] = (), by: str = ""
 ) -> Plan:
     """Create a plan for the live cluster and save it in the journal."""
-    from pawl.app.kubectl import installed_kubectl
-    from pawl.app.launch import active_run_notice
     from pawl.app.operator_commands import record_plan_author
-    from pawl.app.plan import plan
+    from pawl.app.planning.kubectl import installed_kubectl
+    from pawl.app.planning.plan import plan
+    from pawl.app.runs.launch import active_run_notice
     from pawl.app.wiring import open_session
     from pawl.cli.identity import current_operator
     from pawl.output.artifact_progress import ProgressLines
@@ -164,7 +164,7 @@ async def plan_live(
 
 async def _plan_from_saved_state(given: Path | None, goal: Goal, saved: Path) -> tuple[Plan, str]:
     """Create a review-only plan from a saved cluster state, which needs no credentials."""
-    from pawl.app.plan import plan_for_state
+    from pawl.app.planning.plan import plan_for_state
     from pawl.cli.facts import load_matching_state
     from pawl.core.adapters.config import find_config, load_config
 
@@ -334,7 +334,7 @@ def create_and_print(
 
 def _print_runbook(outcome: Plan | Refused, config: Path | None, from_state: Path | None) -> int:
     """Print a plan or its refusal as Markdown, and return the exit code."""
-    from pawl.app.runbook import export_runbook
+    from pawl.app.planning.runbook import export_runbook
     from pawl.app.wiring import run_in_loop
     from pawl.output.markdown import print_markdown
 

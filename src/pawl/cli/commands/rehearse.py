@@ -6,10 +6,10 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Annotated, Literal
 
-from pawl.app import rehearse as use_case
 from pawl.app import wiring
 from pawl.app.cluster import Cluster
-from pawl.app.selection import select_plan
+from pawl.app.rehearsals import rehearse as use_case
+from pawl.app.runs.selection import select_plan
 from pawl.cli import exit_codes
 from pawl.cli.commands.plan import print_text
 from pawl.cli.options import OUTPUT, ConfigFile

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Annotated, Literal
 
 from pawl.app import wiring
-from pawl.app.report import report_on
+from pawl.app.reporting.report import report_on
 from pawl.cli import exit_codes
 from pawl.cli.options import OUTPUT, SWITCH, ConfigFile
 from pawl.cli.tabular import document

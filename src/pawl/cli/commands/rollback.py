@@ -8,13 +8,14 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
-from pawl.app import etcd_restore, wiring
-from pawl.app.earlier_runs import unaccepted_failure
-from pawl.app.notifications import run_notifications
-from pawl.app.report import report_on
+from pawl.app import wiring
+from pawl.app.reporting.notifications import run_notifications
+from pawl.app.reporting.report import report_on
 from pawl.app.rollback import run_rollback
-from pawl.app.rollback_restore import Restore
 from pawl.app.rollback_selection import RollbackSelection, find_rollback
+from pawl.app.rollbacks.restore import Restore
+from pawl.app.runs.earlier_runs import unaccepted_failure
+from pawl.app.snapshots import etcd_restore
 from pawl.cli import exit_codes
 from pawl.cli.commands.etcd import print_restore
 from pawl.cli.commands.plan import Nodes, print_text

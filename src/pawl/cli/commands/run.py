@@ -17,8 +17,8 @@ import msgspec
 from cyclopts import App
 
 from pawl.app import operator_commands, wiring
-from pawl.app.launch import has_live_runner
-from pawl.app.selection import (
+from pawl.app.runs.launch import has_live_runner
+from pawl.app.runs.selection import (
     load_plan,
     require_same_cluster,
     require_unfinished,
@@ -85,7 +85,7 @@ async def approve(
     """
     async with wiring.open_session(config, offline=True) as session:
         if not names and digest in session.journal.runs():
-            from pawl.app.report import promotion_blocker
+            from pawl.app.reporting.report import promotion_blocker
 
             view = read_run_state(session.journal, digest)
             if view.regressions and view.outcome not in ENDED:
@@ -249,7 +249,7 @@ async def run_in_windows(
     pawl.yaml is reloaded so that a new change freeze takes effect.
     """
     from pawl.app import run as run_service
-    from pawl.app.notifications import run_notifications
+    from pawl.app.reporting.notifications import run_notifications
     from pawl.cli.screen import exit_code, stop_on_signals
 
     run_id = ""

@@ -36,7 +36,7 @@ def serve(*files: Path, listen: str = "") -> int:
     try:
         import uvicorn
 
-        from pawl.app.launch import Launcher
+        from pawl.app.runs.launch import Launcher
         from pawl.app.session.hosts import raise_open_file_limit
         from pawl.web.dashboard import Dashboard
         from pawl.web.served_clusters import load_served_clusters

@@ -14,8 +14,8 @@ from rich.live import Live
 
 from pawl.app import wiring
 from pawl.app.cluster import Cluster
-from pawl.app.status import status as read_status
-from pawl.app.unfinished_run import describe_unfinished_run
+from pawl.app.reporting.status import status as read_status
+from pawl.app.runs.unfinished_run import describe_unfinished_run
 from pawl.cli import exit_codes, status_tables
 from pawl.cli.options import SWITCH, ConfigFile, Format, Output
 from pawl.cli.tabular import document

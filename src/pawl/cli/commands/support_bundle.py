@@ -40,7 +40,7 @@ async def support_bundle(
     offline
         Do not contact the cluster or its hosts.
     """
-    from pawl.app.support_bundle import collect
+    from pawl.app.reporting.support_bundle import collect
 
     async with wiring.open_session(config, offline=True) as session:
         bundle = await collect(session, run, offline=offline)

@@ -11,15 +11,15 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from pawl.app import operator_commands, wiring
-from pawl.app.earlier_runs import (
+from pawl.app.planning.plan import Goal
+from pawl.app.reporting.report import report_on
+from pawl.app.runs.earlier_runs import (
     Problem,
     require_not_canceled,
     unaccepted_problems,
     unreported_skips,
 )
-from pawl.app.plan import Goal
-from pawl.app.report import report_on
-from pawl.app.selection import plan_to_resume
+from pawl.app.runs.selection import plan_to_resume
 from pawl.app.session.complete import Session
 from pawl.cli import exit_codes
 from pawl.cli.commands import plan as plan_command
@@ -198,7 +198,7 @@ async def _reach(goal: Goal, options: Options, config: Path | None, rehearse: bo
             return code
     if not (options.yes or await _confirm_plan(plan)):
         return exit_codes.FINDINGS
-    points = [s.approval for s in plan.steps if s.is_point_of_no_return]
+    points = [s.approval for s in plan.steps if s.is_finalization]
     await _approve(config, plan, "plan", *filter(None, points if options.yes else ()))
     return await _run_and_report(plan, goal, options, config, rehearse)
 

@@ -10,8 +10,8 @@ from typing import Annotated, Literal
 from cyclopts import App, Parameter
 
 from pawl.app import wiring
+from pawl.app.reporting.verify import evaluate_now, run_backtest
 from pawl.app.session.complete import Session
-from pawl.app.verify import evaluate_now, run_backtest
 from pawl.cli import exit_codes, tabular
 from pawl.cli.command_list import add_subcommands
 from pawl.cli.options import ConfigFile, Format, Output

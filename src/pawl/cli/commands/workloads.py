@@ -15,7 +15,7 @@ from pawl.cli.options import OUTPUT, ConfigFile
 from pawl.cli.tabular import document
 
 if TYPE_CHECKING:
-    from pawl.app.workloads import WorkloadSnapshot
+    from pawl.app.planning.workloads import WorkloadSnapshot
 
 Output = Literal["table", "json", "yaml"]
 
@@ -53,7 +53,7 @@ def workloads(
     surge
         The number of new nodes to add at a time, or `all`. Default: policy.limits.max_surge.
     """
-    from pawl.app.workloads import read_workloads
+    from pawl.app.planning.workloads import read_workloads
 
     return preview(
         lambda: anyio.run(read_workloads, config), to=to, node=node, surge=surge, output=output
@@ -70,7 +70,7 @@ def preview(
 ) -> int:
     """Validate the options, call `read` to load the cluster's workloads, print how their pods would
     be moved off the nodes, and return the exit code."""
-    from pawl.app.workloads import plan_moves
+    from pawl.app.planning.workloads import plan_moves
     from pawl.core.model.errors import ConfigError
 
     if surge and surge != "all" and not (surge.isdecimal() and int(surge) > 0):
@@ -98,7 +98,7 @@ def preview(
 
 def _resolve_release(text: str) -> str:
     """Resolve a minor version to its newest known release. Exact releases are returned as is."""
-    from pawl.app.releases import known_releases
+    from pawl.app.planning.releases import known_releases
     from pawl.core.model.errors import ConfigError
     from pawl.core.model.version import Minor, Version
     from pawl.core.release_data.rows import latest_patches_by_minor

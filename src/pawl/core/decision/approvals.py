@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from itertools import takewhile
 
 from pawl.core.decision.rehearsal_policy import rehearsal_blocker
-from pawl.core.model.actions import PointOfNoReturn
+from pawl.core.model.actions import Finalization
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.policy import PolicyConfig
@@ -62,7 +62,7 @@ def approval_request(plan: Plan, step: Step) -> str:
 
 def consequence(step: Step) -> str:
     """Describe what the operator accepts by approving a step."""
-    if isinstance(step.action, PointOfNoReturn):
+    if isinstance(step.action, Finalization):
         return step.action.consequence
     return f"{step.why} User impact: {step.disruption or 'none'}."
 

@@ -14,8 +14,8 @@ from heapq import heappop, heappush
 from pawl.core.decision import gate_condition
 from pawl.core.model.actions import (
     ConvergeEtcd,
+    Finalization,
     MigrateKubeletConfig,
-    PointOfNoReturn,
     SyncKubeadmConfig,
 )
 from pawl.core.model.actions.action import is_unread
@@ -25,7 +25,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.indexed import differences
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import NODE_BOUND, RunState, StepState
-from pawl.core.preflight import drift
+from pawl.core.rules import drift
 
 SNAPSHOT_MAX_AGE_SECONDS = 600.0
 """The maximum age in seconds of the etcd snapshot that is taken before a point of no return. If a
@@ -135,7 +135,7 @@ class Completion:
 
     def _holds(self, step_id: str, view: RunState, state: ClusterState) -> bool:
         step = self._plan.steps[self._positions[step_id]]
-        if isinstance(step.action, PointOfNoReturn) and _has_stale_snapshot(step, view, state):
+        if isinstance(step.action, Finalization) and _has_stale_snapshot(step, view, state):
             later = map(view.step, self._guarded_steps(step_id))
             if not any(history.attempts or history.done for history in later):
                 return False

@@ -10,7 +10,7 @@ from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import PolicyConfig
-from pawl.core.preflight.excluded_workers import Exclusion, Worker, exclude
+from pawl.core.rules.excluded_workers import Exclusion, Worker, exclude
 
 
 def has_outage(state: ClusterState) -> bool:

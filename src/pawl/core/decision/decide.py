@@ -38,7 +38,7 @@ from pawl.core.model.plural import counted
 from pawl.core.model.run_state import WAITING, RunState
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.model.version import Version
-from pawl.core.preflight import down_components, drift, interrupted, invariants, quorum
+from pawl.core.rules import down_components, drift, interrupted, invariants, quorum
 from pawl.core.scheduling import scheduling
 
 MAX_ATTEMPTS = 3

@@ -25,7 +25,7 @@ from pawl.core.model.plan import Plan
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifacts, ProgressCallback, ignore_progress
 from pawl.core.ports.hosts import Runtime
-from pawl.core.preflight.etcd import snapshot_tools
+from pawl.core.rules.etcd import snapshot_tools
 
 
 async def collect_checksums(

@@ -37,8 +37,8 @@ from pawl.core.model.settings.policy import PolicyConfig, TimeoutConfig
 from pawl.core.planning.rollback import advice
 from pawl.core.ports.journal import Stamp
 from pawl.core.ports.observer import ALL_PARTS, StatePart
-from pawl.core.preflight import down_components
-from pawl.core.preflight.excluded_workers import Exclusion
+from pawl.core.rules import down_components
+from pawl.core.rules.excluded_workers import Exclusion
 
 Condition = Callable[[ClusterState], str | None]
 """A check of the cluster state that returns None if it holds, and otherwise the reason for

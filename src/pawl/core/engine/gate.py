@@ -21,7 +21,7 @@ from pawl.core.engine.fence import Fence
 from pawl.core.model.conditions import Holds, Unknown, Verdict, Violated
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.ports.groups import Gate
-from pawl.core.preflight.drift import same_cluster
+from pawl.core.rules.drift import same_cluster
 
 Check = Callable[[], Awaitable[Verdict]]
 """Reads the current data for one condition. If it raises `Unreachable`, the result is unknown."""

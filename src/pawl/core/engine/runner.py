@@ -51,8 +51,8 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState
 from pawl.core.ports.lock import LocalLock, LockRecord
-from pawl.core.preflight.down_components import is_api_down
-from pawl.core.preflight.drift import same_cluster
+from pawl.core.rules.down_components import is_api_down
+from pawl.core.rules.drift import same_cluster
 
 T = TypeVar("T")
 TICK_SECONDS = 1.0

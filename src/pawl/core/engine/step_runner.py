@@ -44,7 +44,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Step
 from pawl.core.model.replay import mark_interrupted
 from pawl.core.model.run_state import RunState
-from pawl.core.preflight import invariants
+from pawl.core.rules import invariants
 from pawl.core.scheduling import scheduling
 from pawl.core.verify.checks.monitor import with_addresses
 

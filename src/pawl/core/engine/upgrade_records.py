@@ -23,7 +23,7 @@ from pawl.core.model.upgrade_record import UpgradeRecord
 from pawl.core.model.version import Minor
 from pawl.core.planning.rollback.records import records_of
 from pawl.core.ports.kube import Kube
-from pawl.core.preflight.rollback_limits import api_server_versions, serves_newer
+from pawl.core.rules.rollback_limits import api_server_versions, serves_newer
 
 MAX_PLAN_BYTES = 64 << 20
 _ROLLED_BACK, _RUN, _TEMPLATE = "rolled-back-by", "run.", "template."

@@ -9,7 +9,7 @@ from pawl.core.model.events import NodesDeleted, Paused, Quarantined
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.run_state import RunState
-from pawl.core.preflight.excluded_workers import workers_of
+from pawl.core.rules.excluded_workers import workers_of
 
 
 class WorkerSkips:

@@ -15,7 +15,7 @@ from typing import Annotated, Literal
 import msgspec
 
 from pawl import __version__
-from pawl.core.model.actions import AnyAction, PointOfNoReturn, RepairMachine, StageBinaries
+from pawl.core.model.actions import AnyAction, Finalization, RepairMachine, StageBinaries
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.effect_descriptions import STEP_TITLES
@@ -103,13 +103,13 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
         return (self.staging or DEFAULT_STAGING) if isinstance(self.action, StageBinaries) else None
 
     @property
-    def is_point_of_no_return(self) -> bool:
-        return isinstance(self.action, PointOfNoReturn)
+    def is_finalization(self) -> bool:
+        return isinstance(self.action, Finalization)
 
     @property
     def approval_label(self) -> str:
         """Return "Finalization" or "Point of no return" for such a step, or an empty string."""
-        return self.action.label if isinstance(self.action, PointOfNoReturn) else ""
+        return self.action.label if isinstance(self.action, Finalization) else ""
 
     @property
     def title(self) -> str:

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from pawl.core.model.actions import (
     ApplyCrds,
+    Finalization,
     InstallAddOn,
-    PointOfNoReturn,
     SetAddOnImages,
     Soak,
     SyncKubeadmConfig,
@@ -43,11 +43,11 @@ from pawl.core.model.settings.policy import resolve_node_count
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning.draft import FINALIZE_APPROVAL, Draft
 from pawl.core.planning.kubeadm import kubeadm_host
-from pawl.core.preflight import coredns
-from pawl.core.preflight.add_ons import Schedule
-from pawl.core.preflight.rollback_limits import has_served_newer, serves_newer
 from pawl.core.release_data.add_on_matrix import identify, shipped
 from pawl.core.release_data.add_on_path import When
+from pawl.core.rules import coredns
+from pawl.core.rules.add_ons import Schedule
+from pawl.core.rules.rollback_limits import has_served_newer, serves_newer
 
 _ROLLING_UPDATE_RISK = "A rolling update replaces the add-on's pods on all nodes."
 
@@ -230,7 +230,7 @@ def _upgrade(draft: Draft, schedule: Schedule, when: When, minor: Minor) -> None
     irreversible = list(filter(schedule.is_irreversible, versions))
     for old, new in pairwise([running, *versions]):
         if new in irreversible[:1]:
-            _add_point_of_no_return(draft, name_of(add_on.workload), old, irreversible[-1])
+            _add_finalization(draft, name_of(add_on.workload), old, irreversible[-1])
         action = InstallAddOn(
             workload=add_on.workload,
             old=old,
@@ -258,11 +258,11 @@ def _upgrade(draft: Draft, schedule: Schedule, when: When, minor: Minor) -> None
         )
 
 
-def _add_point_of_no_return(draft: Draft, name: str, old: str, new: str) -> None:
+def _add_finalization(draft: Draft, name: str, old: str, new: str) -> None:
     """Add the approval of an irreversible add-on upgrade. It has no etcd snapshot, because a
     restore would not revert the add-on's own data."""
     consequence = f"After its upgrade to {new}, {name} cannot return to {old}, even in a rollback."
-    action = PointOfNoReturn(approval=f"add-on-{name}-{new}", consequence=consequence)
+    action = Finalization(approval=f"add-on-{name}-{new}", consequence=consequence)
     draft.add(f"add-ons/{name}-{new}/point-of-no-return", action, why=consequence)
     if FINALIZE_APPROVAL in draft.config.policy.approvals:
         draft.steps[-1] = replace(draft.steps[-1], approval=action.approval)

@@ -11,7 +11,7 @@ from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.version import minor_of
-from pawl.core.preflight import graceful_stop
+from pawl.core.rules import graceful_stop
 
 API_SERVER = "kube-apiserver"
 QUORUM_LOST = (

@@ -15,7 +15,7 @@ from pawl.core.model.facts import edits, markers
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Node
 from pawl.core.model.facts.groups import Machine
 from pawl.core.model.plan import Plan, Source
-from pawl.core.preflight.excluded_workers import WORKERS_PER_SKIP
+from pawl.core.rules.excluded_workers import WORKERS_PER_SKIP
 
 ADDRESS = "address"
 """The key under which a plan records the host that holds the Kubernetes API's virtual IP address

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from pawl.core.model.actions import BackupEtcd, PointOfNoReturn
+from pawl.core.model.actions import BackupEtcd, Finalization
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Version
 from pawl.core.planning.draft import Draft
@@ -48,11 +48,11 @@ def _snapshot_host(state: ClusterState, prefer: str, avoid: Collection[str]) -> 
     return healthy[0].host if healthy else ""
 
 
-def add_point_of_no_return(
+def add_finalization(
     draft: Draft,
     base: str,
     releases: Iterable[Version],
-    action: PointOfNoReturn,
+    action: Finalization,
     note: str = "",
     prefer: str = "",
 ) -> None:

@@ -6,7 +6,7 @@ steps. Every API server first runs the new binary with `--emulated-version` set 
 version. After a soak and an approval, pawl finalizes the upgrade by ending the emulation. Until
 then, a rollback to the old binary is safe, because nothing unknown to it has been served or stored.
 
-Without emulation, one canary API server is upgraded first and soaks (`pawl.core.preflight.canary`).
+Without emulation, one canary API server is upgraded first and soaks (`pawl.core.rules.canary`).
 The point of no return comes before the second API server.
 
 kube-controller-manager and kube-scheduler are upgraded after *every* API
@@ -24,8 +24,8 @@ from __future__ import annotations
 
 from pawl.core.model.actions import (
     ConvergeEtcd,
+    Finalization,
     FinalizeApiServer,
-    PointOfNoReturn,
     RenewCertificates,
     UpgradeApiServer,
     UpgradeController,
@@ -39,7 +39,7 @@ from pawl.core.model.settings.layout import CLOUD_CONTROLLER
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import groups
 from pawl.core.planning.api_server_stops import API_SERVER, disruption, in_upgrade_order
-from pawl.core.planning.backups import add_point_of_no_return, back_up
+from pawl.core.planning.backups import add_finalization, back_up
 from pawl.core.planning.control_plane_nodes import (
     combined_restart_node,
     emulates,
@@ -50,9 +50,9 @@ from pawl.core.planning.draft import FINALIZE_APPROVAL, ROLLBACK_CAVEAT, STAGE_D
 from pawl.core.planning.etcd import add_api_server_upgrade, transfer_leadership
 from pawl.core.planning.kubeadm import plan_kubeadm_config
 from pawl.core.planning.nodes import stage_nodes_early
-from pawl.core.preflight import canary, interrupted, renewal, skew
-from pawl.core.preflight.rollback_limits import downgrade_blocker, serves_newer
-from pawl.core.preflight.versions import version_of
+from pawl.core.rules import canary, interrupted, renewal, skew
+from pawl.core.rules.rollback_limits import downgrade_blocker, serves_newer
+from pawl.core.rules.versions import version_of
 
 
 def plan_control_plane(draft: Draft, target: Version) -> None:
@@ -224,11 +224,11 @@ def _plan_canary(draft: Draft, target: Version) -> None:
 
 def _approve_new_minor(draft: Draft, target: Version, guards: CheckpointCondition | None) -> None:
     new = target.minor_line
-    add_point_of_no_return(
+    add_finalization(
         draft,
         f"control-plane/{target}",
         [target],
-        PointOfNoReturn(
+        Finalization(
             approval=FINALIZE_APPROVAL,
             consequence=(
                 f"After this step, all API servers serve and store {new} APIs. {ROLLBACK_CAVEAT}"
@@ -350,11 +350,11 @@ def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: s
             "back to the old binary." + (" The same applies to etcd." if etcd else ""),
             at_least=draft.config.policy.soak.etcd if etcd else 0.0,
         )
-        add_point_of_no_return(
+        add_finalization(
             draft,
             f"control-plane/{target}",
             [target, etcd] if etcd else [target],
-            PointOfNoReturn(
+            Finalization(
                 approval=FINALIZE_APPROVAL,
                 consequence=f"After this step, the API servers serve and store "
                 f"{target.minor_line} APIs. {ROLLBACK_CAVEAT}{etcd_consequence}",

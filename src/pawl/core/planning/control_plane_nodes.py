@@ -31,8 +31,8 @@ from pawl.core.model.version import Minor, Version
 from pawl.core.planning import maintenance
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.nodes import disruption
-from pawl.core.preflight import skew
-from pawl.core.preflight.versions import version_of
+from pawl.core.rules import skew
+from pawl.core.rules.versions import version_of
 
 
 def emulates(goal: Target, hop: Version) -> bool:

@@ -17,9 +17,9 @@ from pawl.core.planning.api_server_stops import API_SERVER, disruption, in_upgra
 from pawl.core.planning.backups import back_up
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.etcd import add_api_server_upgrade, needs_downgrade
-from pawl.core.preflight import skew
-from pawl.core.preflight.rollback_limits import served_minors
-from pawl.core.preflight.versions import version_of
+from pawl.core.rules import skew
+from pawl.core.rules.rollback_limits import served_minors
+from pawl.core.rules.versions import version_of
 
 
 def controllers(state: ClusterState) -> list[Controller]:

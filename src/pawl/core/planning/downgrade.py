@@ -26,11 +26,11 @@ from pawl.core.planning.draft import Draft
 from pawl.core.planning.early_emulation import plan_early_emulation
 from pawl.core.planning.kubeadm import plan_kubeadm_config
 from pawl.core.planning.maintenance_steps import roll_back_containerd
-from pawl.core.preflight import interrupted, rollback_limits
 from pawl.core.preflight.checks.nodes import unknown_host_remedy
-from pawl.core.preflight.down_components import has_crashed_kubelet
-from pawl.core.preflight.excluded_workers import workers_of
-from pawl.core.preflight.versions import version_of
+from pawl.core.rules import interrupted, rollback_limits
+from pawl.core.rules.down_components import has_crashed_kubelet
+from pawl.core.rules.excluded_workers import workers_of
+from pawl.core.rules.versions import version_of
 
 
 def plan_downgrade(draft: Draft) -> None:

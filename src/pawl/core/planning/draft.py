@@ -38,8 +38,8 @@ from pawl.core.model.settings.policy import resolve_node_count
 from pawl.core.model.upgrade_record import PreviousVersions
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import api_server_stops
-from pawl.core.preflight import interrupted, invariants
-from pawl.core.preflight.add_ons import Schedule
+from pawl.core.rules import interrupted, invariants
+from pawl.core.rules.add_ons import Schedule
 from pawl.core.scheduling import predict
 from pawl.core.scheduling.step_durations import DurationHistory
 

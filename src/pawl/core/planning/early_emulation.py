@@ -19,8 +19,8 @@ from pawl.core.planning.api_server_stops import API_SERVER, disruption, in_upgra
 from pawl.core.planning.backups import back_up
 from pawl.core.planning.control_plane_rollback import roll_back_controllers
 from pawl.core.planning.draft import Draft
-from pawl.core.preflight import rollback_limits, skew
-from pawl.core.preflight.versions import version_of
+from pawl.core.rules import rollback_limits, skew
+from pawl.core.rules.versions import version_of
 
 TESTED = "1.34 emulating 1.33, and 1.33 emulating 1.32"
 """The versions with which this state was tested on a real cluster (tests/lab/test_rescue.py)."""

@@ -28,8 +28,8 @@ from pawl.core.model.actions import (
     CancelEtcdDowngrade,
     ConvergeEtcd,
     EnableEtcdDowngrade,
+    Finalization,
     MoveEtcdLeader,
-    PointOfNoReturn,
     Soak,
     UpgradeApiServer,
     UpgradeEtcdMember,
@@ -48,11 +48,11 @@ from pawl.core.planning.api_server_stops import (
     disruption,
     with_api_server_impact,
 )
-from pawl.core.planning.backups import add_point_of_no_return, back_up
+from pawl.core.planning.backups import add_finalization, back_up
 from pawl.core.planning.control_plane_nodes import combined_restart_node
 from pawl.core.planning.draft import FINALIZE_APPROVAL, STAGE_DESCRIPTION, Draft
-from pawl.core.preflight import etcd, skew
-from pawl.core.preflight.versions import version_of
+from pawl.core.rules import etcd, skew
+from pawl.core.rules.versions import version_of
 
 ABORTS_REQUESTS_ON_STOP = Minor(3, 4)
 """The etcd minor version that fails in-flight requests on SIGTERM (observed with 3.4.16 and
@@ -408,11 +408,11 @@ def _add_soak_and_approval(
         )
     source = version_of("etcd", last, draft.state)
     blocker = source and etcd.downgrade_blocker(target.minor_line, source)
-    add_point_of_no_return(
+    add_finalization(
         draft,
         base,
         [target],
-        PointOfNoReturn(
+        Finalization(
             approval=LAST_MEMBER,
             consequence=f"Once the last member is upgraded, etcd's cluster version is "
             f"{target.minor_line}, and the old binary can no longer start."

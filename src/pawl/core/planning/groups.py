@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from pawl.core.model.actions import (
-    PointOfNoReturn,
+    Finalization,
     PublishTemplate,
     ReplaceMachine,
     Soak,
@@ -27,10 +27,10 @@ from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.version import Version
 from pawl.core.planning import maintenance
 from pawl.core.planning.api_server_stops import HTTP1_IMPACT
-from pawl.core.planning.backups import add_point_of_no_return, back_up
+from pawl.core.planning.backups import add_finalization, back_up
 from pawl.core.planning.draft import DRAIN_IMPACT, FINALIZE_APPROVAL, ROLLBACK_CAVEAT, Draft
 from pawl.core.planning.rollout import roll_out, rollout_order
-from pawl.core.preflight.rollback_limits import api_server_versions
+from pawl.core.rules.rollback_limits import api_server_versions
 
 
 def plan_control_plane_groups(draft: Draft, target: Version, *, soaks: bool = True) -> None:
@@ -68,8 +68,8 @@ def _guard_control_plane(draft: Draft, target: Version, running: Sequence[Versio
             f"After this step, the group can launch a {new} API server at any time. "
             + ROLLBACK_CAVEAT
         )
-        action = PointOfNoReturn(approval=FINALIZE_APPROVAL, consequence=consequence)
-        add_point_of_no_return(draft, base, [target], action)
+        action = Finalization(approval=FINALIZE_APPROVAL, consequence=consequence)
+        add_finalization(draft, base, [target], action)
 
 
 def plan_worker_group(draft: Draft, group: Group, target: Version) -> None:

@@ -19,8 +19,8 @@ from pawl.core.model.plan import Phase
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning.api_server_stops import API_SERVER
 from pawl.core.planning.draft import Draft
-from pawl.core.preflight import graceful_stop, interrupted
-from pawl.core.preflight.versions import version_of
+from pawl.core.rules import graceful_stop, interrupted
+from pawl.core.rules.versions import version_of
 
 
 def prepend_image_staging(draft: Draft, state: ClusterState) -> None:

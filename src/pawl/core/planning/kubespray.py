@@ -23,9 +23,9 @@ from pawl.core.model.findings import Finding, finding
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version, minor_of
-from pawl.core.preflight import graceful_stop, versions
 from pawl.core.release_data.checksums import published_checksums
 from pawl.core.release_data.known_problems import known_problems
+from pawl.core.rules import graceful_stop, versions
 
 _ADD_ONS = {
     "calico-node": "calico_version",

@@ -18,7 +18,7 @@ from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.hooks import HookConfig
 from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.planning.draft import Draft
-from pawl.core.preflight.container_runtime import planned_version
+from pawl.core.rules.container_runtime import planned_version
 
 CONTROL_PLANE_COMPONENTS = ("etcd", "kube-apiserver", *CONTROLLERS)
 

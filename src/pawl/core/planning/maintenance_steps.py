@@ -21,8 +21,8 @@ from pawl.core.planning.backups import back_up
 from pawl.core.planning.draft import DRAIN_IMPACT, Draft
 from pawl.core.planning.nodes import NO_DRAIN_IMPACT
 from pawl.core.planning.rollout import roll_out, rollout_order
-from pawl.core.preflight import renewal
-from pawl.core.preflight.container_runtime import planned_version
+from pawl.core.rules import renewal
+from pawl.core.rules.container_runtime import planned_version
 
 
 def plan_maintenance(draft: Draft) -> None:
@@ -99,7 +99,7 @@ def _control_plane_host(draft: Draft, host: Host, node: Node | None) -> None:
     """Add the steps for a host that runs etcd or an API server.
 
     Renewed certificates need a restart of the API server and the controllers, but no drain. etcd
-    reads its certificates for each new connection (see `pawl.core.preflight.renewal`).
+    reads its certificates for each new connection (see `pawl.core.rules.renewal`).
     """
     name, is_due = host.name, _is_due(draft, host, node)
     phase: Phase = "etcd" if host.maintenance_pool == "etcd" else "control-plane"

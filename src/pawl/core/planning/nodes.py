@@ -29,8 +29,8 @@ from pawl.core.planning import add_ons, api_server_stops, groups, maintenance
 from pawl.core.planning.draft import DRAIN_IMPACT, STAGE_DESCRIPTION, Draft
 from pawl.core.planning.kubeadm import plan_kubeadm_config
 from pawl.core.planning.rollout import roll_out, rollout_order
-from pawl.core.preflight import skew
-from pawl.core.preflight.versions import version_of
+from pawl.core.rules import skew
+from pawl.core.rules.versions import version_of
 
 NO_DRAIN_IMPACT = "the node's pods stay on it, and their containers can restart"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from itertools import groupby
 
-from pawl.core.model.actions import ApplyCrds, InstallAddOn, NodeAction, PointOfNoReturn
+from pawl.core.model.actions import ApplyCrds, Finalization, InstallAddOn, NodeAction
 from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.durations import format_duration
 from pawl.core.model.facts.add_ons import name_of
@@ -123,10 +123,10 @@ def _undo(steps: list[Step]) -> str:
     the upgrade that is possible."""
     methods: dict[str, None] = {}
     for step in steps:
-        if isinstance(step.action, PointOfNoReturn) and methods:
+        if isinstance(step.action, Finalization) and methods:
             until = f"{' or '.join(methods)}, until {step.approval or step.action.approval}"
             is_reversible = steps[-1].rollback.name == "previous-minor"
             return f"{until}; then downgrade" if is_reversible else until
-        if _has_impact(step) and not isinstance(step.action, PointOfNoReturn):
+        if _has_impact(step) and not isinstance(step.action, Finalization):
             methods[ROLLBACK_METHODS.get(step.rollback.name, step.rollback.name)] = None
     return ", then ".join(methods) or "-"

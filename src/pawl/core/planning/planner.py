@@ -28,9 +28,9 @@ from pawl.core.model.actions import (
     STAGING_ACTIONS,
     BackupEtcd,
     CheckRollbackReadiness,
+    Finalization,
     InstallAddOn,
     MoveEtcdLeader,
-    PointOfNoReturn,
     Preflight,
     PublishTemplate,
     ReplaceMachine,
@@ -73,21 +73,22 @@ from pawl.core.planning.nodes import plan_nodes
 from pawl.core.planning.release_warnings import release_warnings
 from pawl.core.planning.rollback import caveats, restore
 from pawl.core.planning.rollback.paths import as_rollback_step, with_rollback_paths
-from pawl.core.preflight import checks, down_components, interrupted, skew
-from pawl.core.preflight.access_gaps import access_gaps
+from pawl.core.preflight import checks
 from pawl.core.preflight.checks.access import NO_UPGRADE_METHOD
 from pawl.core.preflight.checks.etcd_store import USER_AUTHENTICATION
-from pawl.core.preflight.connectivity import connection_failure
-from pawl.core.preflight.default_etcd import MINIMUM, required
-from pawl.core.preflight.deletions import planned_group, unfinished_replacements
-from pawl.core.preflight.excluded_workers import exclude, workers_of
 from pawl.core.preflight.plan_evidence import PlanEvidence
-from pawl.core.preflight.pool_sizes import pool_sizes
-from pawl.core.preflight.root_causes import OUTAGES, root_causes, without_undecided_notes
-from pawl.core.preflight.versions import running, version_of
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.release_data.store import ReleaseData, default_release_data
 from pawl.core.release_data.table import data_version
+from pawl.core.rules import down_components, interrupted, skew
+from pawl.core.rules.access_gaps import access_gaps
+from pawl.core.rules.connectivity import connection_failure
+from pawl.core.rules.default_etcd import MINIMUM, required
+from pawl.core.rules.deletions import planned_group, unfinished_replacements
+from pawl.core.rules.excluded_workers import exclude, workers_of
+from pawl.core.rules.pool_sizes import pool_sizes
+from pawl.core.rules.root_causes import OUTAGES, root_causes, without_undecided_notes
+from pawl.core.rules.versions import running, version_of
 from pawl.core.scheduling.step_durations import DurationHistory
 
 _SUPPORTING_ACTIONS = (
@@ -483,7 +484,7 @@ def _with_unique_approvals(steps: tuple[Step, ...]) -> tuple[Step, ...]:
             return step
         name = f"{step.approval}-{step.id.split('/')[1]}"
         action = step.action
-        if isinstance(action, PointOfNoReturn):
+        if isinstance(action, Finalization):
             action = msgspec.structs.replace(action, approval=name)
         return msgspec.structs.replace(step, action=action, approval=name)
 

@@ -17,7 +17,6 @@ from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.model.version import Minor, Version
 from pawl.core.model.version_table import KUBEADM_COREDNS
 from pawl.core.planning.draft import Draft
-from pawl.core.preflight import coredns
 from pawl.core.release_data.known_problems import (
     COREDNS,
     KUBERNETES,
@@ -25,6 +24,7 @@ from pawl.core.release_data.known_problems import (
     fixed_release,
     known_problems,
 )
+from pawl.core.rules import coredns
 
 
 def release_warnings(draft: Draft, state: ClusterState) -> Iterator[Finding]:

@@ -16,8 +16,8 @@ from pawl.core.decision import gate_condition
 from pawl.core.drain.planning.obstacles import RESOLUTIONS
 from pawl.core.model.actions import (
     CheckRollbackReadiness,
+    Finalization,
     InstallAddOn,
-    PointOfNoReturn,
     SetAddOnImages,
     Soak,
 )
@@ -183,7 +183,7 @@ def concurrency(plan: Plan) -> list[str]:
 
 def approvals(plan: Plan) -> list[str]:
     """Return one line for each finalization and point of no return, stating its consequences."""
-    gates = [s.action for s in plan.steps if isinstance(s.action, PointOfNoReturn)]
+    gates = [s.action for s in plan.steps if isinstance(s.action, Finalization)]
     return [f"{g.label} ({g.approval}): {g.consequence}" for g in gates]
 
 

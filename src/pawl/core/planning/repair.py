@@ -32,11 +32,11 @@ from pawl.core.planning import groups
 from pawl.core.planning.backups import back_up
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.etcd import needs_downgrade
-from pawl.core.preflight import down_components as down
-from pawl.core.preflight import quorum, rollback_limits
 from pawl.core.preflight.checks.hosts import disk_blockers
-from pawl.core.preflight.deletions import runs_no_etcd
-from pawl.core.preflight.down_components import API_SERVER
+from pawl.core.rules import down_components as down
+from pawl.core.rules import quorum, rollback_limits
+from pawl.core.rules.deletions import runs_no_etcd
+from pawl.core.rules.down_components import API_SERVER
 
 _SNAPSHOT_REASON = "Takes a snapshot before the old version changes any object."
 

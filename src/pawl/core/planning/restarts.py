@@ -12,7 +12,7 @@ from pawl.core.model.actions import NodeAction, ReplaceMachine, UpgradeNode
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import ApiClients, Plan, Step
 from pawl.core.model.settings.config import Config
-from pawl.core.preflight import quorum, skew
+from pawl.core.rules import quorum, skew
 
 RESTART_SECONDS = 25.0
 """The predicted API downtime for one restart of the only API server or etcd member. With kubeadm,

@@ -1,1 +1,1 @@
-"""Preflight checks, and the rules for version skew, etcd and quorum."""
+"""The preflight checks and the evidence that they read."""

@@ -16,8 +16,8 @@ from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import SkippedCheck
 from pawl.core.model.release_notes import EvaluatedNote
-from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
 from pawl.core.release_data.add_on_matrix import Addon
+from pawl.core.rules.kubeadm_manifests import KubeadmConfig
 
 
 class PlanEvidence(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,4 +1,4 @@
-"""Row types for the etcd upgrade rules in the release data. `pawl.core.preflight.etcd` applies the
+"""Row types for the etcd upgrade rules in the release data. `pawl.core.rules.etcd` applies the
 rules.
 
 The rules are maintained by hand in `data/etcd_rules.json`. Every row cites its source.

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import msgspec
 
 from pawl.core.model import similar_findings
-from pawl.core.model.actions import PointOfNoReturn
+from pawl.core.model.actions import Finalization
 from pawl.core.model.durations import format_duration
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import KEEP, Plan
@@ -143,7 +143,7 @@ def _plan_lines(plan: Plan) -> Iterator[str]:
     steps = counted(len(plan.steps), "step")
     yield f"Merging rolls out **{markdown(render.describe_target(plan))}**: {steps}, about {wall}."
     yield ""
-    approved = [s.action for s in plan.steps if isinstance(s.action, PointOfNoReturn)]
+    approved = [s.action for s in plan.steps if isinstance(s.action, Finalization)]
     if approved:
         yield "Merging also approves these steps:"
         yield ""

@@ -44,7 +44,6 @@ from pawl.core.model.rehearsal import Rehearsal
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.verification import MetricEvaluation
 from pawl.core.model.verification import Outcome as PackOutcome
-from pawl.core.preflight.pool_sizes import shrunken_pools
 from pawl.core.report import end_state
 from pawl.core.report.applications import Downtime, RunOutages
 from pawl.core.report.disconnections import with_disconnections
@@ -74,6 +73,7 @@ from pawl.core.report.verdict import (
     describe_outcome,
     outage_incidents,
 )
+from pawl.core.rules.pool_sizes import shrunken_pools
 from pawl.core.scheduling.predict import busy_seconds, schedule
 from pawl.core.verify.analysis.pack import final_outcomes
 
@@ -380,7 +380,7 @@ def _steps(plan: Plan, events: Sequence[AnyEvent], end: float) -> tuple[StepRow,
         else:
             state = "running" if begin is not None else "not started"
         # Before a step starts, only an operator or an approval can delay it.
-        needs_approval = isinstance(s.action, actions.PointOfNoReturn)
+        needs_approval = isinstance(s.action, actions.Finalization)
         first = starts[0] if starts else (finish or end)
         waited = sum(w.end - w.start for w in waits if needs_approval or w.end <= first)
         rows.append(

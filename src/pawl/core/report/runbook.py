@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import groupby
 
-from pawl.core.model.actions import PointOfNoReturn, Preflight, Soak, VerifyUpgrade
+from pawl.core.model.actions import Finalization, Preflight, Soak, VerifyUpgrade
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import Refused
 from pawl.core.model.findings import Finding, Subject
@@ -150,7 +150,7 @@ def _phases(steps: Sequence[Step]) -> list[list[Step]]:
     """Split the steps where the phase changes and before each approval."""
     phases: list[list[Step]] = []
     for step in steps:
-        is_boundary = step.approval or isinstance(step.action, PointOfNoReturn)
+        is_boundary = step.approval or isinstance(step.action, Finalization)
         if not phases or is_boundary or step.phase != phases[-1][0].phase:
             phases.append([])
         phases[-1].append(step)
@@ -159,7 +159,7 @@ def _phases(steps: Sequence[Step]) -> list[list[Step]]:
 
 def _phase(steps: Sequence[Step], digest: str) -> Iterator[str]:
     first = steps[0]
-    if isinstance(first.action, PointOfNoReturn):
+    if isinstance(first.action, Finalization):
         yield f"**{first.action.label}.** {with_commands(first.action.consequence)}"
         steps = steps[1:]
     if first.approval:

@@ -17,17 +17,20 @@ from pawl.core.steps import (
     early_emulation,  # noqa: F401
     etcd_cluster,  # noqa: F401
     etcd_member,  # noqa: F401
+    finalization,  # noqa: F401
     kubeadm,  # noqa: F401
     nodes,  # noqa: F401
     repair,  # noqa: F401
+    soak,  # noqa: F401
     staging,  # noqa: F401
+    verification,  # noqa: F401
 )
-from pawl.core.steps.checkpoints import clock_blockers
 from pawl.core.steps.etcd_links import link_blocker
 from pawl.core.steps.executors import perform
 from pawl.core.steps.groups import outage_repair, rollout  # noqa: F401
 from pawl.core.steps.groups.control import restore_groups
 from pawl.core.steps.pod_network import delete_test_pods
+from pawl.core.steps.preflight import clock_blockers
 from pawl.core.steps.recovery import restore_components, revert_all, revert_unfinished_steps
 from pawl.core.steps.staging import stage_ahead, stage_files
 

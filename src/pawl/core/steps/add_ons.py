@@ -26,7 +26,7 @@ from pawl.core.model.redaction import seal_command
 from pawl.core.model.settings.add_ons import HELM_RELEASE, AddOnConfig
 from pawl.core.model.similar_findings import describe_unread
 from pawl.core.model.version import Version, has_reached
-from pawl.core.preflight.add_ons import unfinished_remedy
+from pawl.core.rules.add_ons import unfinished_remedy
 from pawl.core.steps import component, proxy_rollout, staging
 from pawl.core.steps.destinations import admits_new_pods
 from pawl.core.steps.executors import performs

@@ -28,7 +28,7 @@ from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.balancing import BalancerTiming
 from pawl.core.model.version import Minor, Version
 from pawl.core.ports.balancer import Balancer
-from pawl.core.preflight import drift, skew
+from pawl.core.rules import drift, skew
 from pawl.core.steps import component, controllers
 from pawl.core.steps.control_plane_checks import SERVING, are_crashing, can_drain, serving_blocker
 from pawl.core.steps.executors import performs

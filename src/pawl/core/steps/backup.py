@@ -16,8 +16,8 @@ from pawl.core.model.text import single_line
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifacts
 from pawl.core.ports.etcd import Snapshot
-from pawl.core.preflight.etcd import snapshot_tools
-from pawl.core.preflight.versions import version_of
+from pawl.core.rules.etcd import snapshot_tools
+from pawl.core.rules.versions import version_of
 from pawl.core.steps import etcd_health, staging
 from pawl.core.steps.executors import performs
 

@@ -11,8 +11,8 @@ from pawl.core.model.actions import RepairComponent
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated, violated_if
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.observer import StatePart
-from pawl.core.preflight import down_components, quorum
-from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
+from pawl.core.rules import down_components, quorum
+from pawl.core.rules.etcd import MAX_LAG_ENTRIES
 from pawl.core.steps import etcd_health
 
 API_SERVER = "kube-apiserver"

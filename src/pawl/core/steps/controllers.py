@@ -22,7 +22,7 @@ from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.lease_identity import belongs_to, names_of
-from pawl.core.preflight import skew
+from pawl.core.rules import skew
 from pawl.core.steps import component
 from pawl.core.steps.executors import performs
 from pawl.core.steps.reachability import wait_for_host

@@ -13,8 +13,8 @@ from pawl.core.engine.context import Context, WaitTimeout
 from pawl.core.model.errors import Temporary, UnexpectedState, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, EtcdMember, Host
 from pawl.core.ports.observer import StatePart
-from pawl.core.preflight import quorum
-from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
+from pawl.core.rules import quorum
+from pawl.core.rules.etcd import MAX_LAG_ENTRIES
 from pawl.core.steps.etcd_links import link_blocker
 
 CATCH_UP_SECONDS = 300.0

@@ -17,7 +17,7 @@ from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Minor, minor_of
-from pawl.core.preflight import drift
+from pawl.core.rules import drift
 from pawl.core.steps import api_server, component, controllers, etcd_health, static_pods, v2_store
 from pawl.core.steps.control_plane_checks import SERVING, stop_conditions
 from pawl.core.steps.executors import performs

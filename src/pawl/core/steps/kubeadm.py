@@ -26,7 +26,7 @@ from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.rollout import ETCD_STAGING
 from pawl.core.model.version import Minor, Version
 from pawl.core.ports.hosts import Kubeadm, KubeadmPart
-from pawl.core.preflight.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
+from pawl.core.rules.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
 from pawl.core.steps import component, staging
 from pawl.core.steps.executors import performs
 from pawl.core.steps.node_checks import is_registered
@@ -95,7 +95,7 @@ def _deferred_steps(ctx: Context) -> set[str]:
     The first restart does not need these images, and a missing one still allows a rollback."""
     found: set[str] = set()
     for step in ctx.plan.steps:
-        if step.is_point_of_no_return:
+        if step.is_finalization:
             return found
         if isinstance(step.action, StageBinaries) and step.action.component in CONTROLLERS:
             found.add(step.id)

@@ -33,7 +33,7 @@ from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
-from pawl.core.preflight import down_components
+from pawl.core.rules import down_components
 from pawl.core.steps import (
     api_server,
     component,

@@ -19,9 +19,9 @@ from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.planning.repair import etcd_data_blocker
 from pawl.core.ports.observer import StatePart
-from pawl.core.preflight import down_components as down
-from pawl.core.preflight import quorum
-from pawl.core.preflight.down_components import API_SERVER
+from pawl.core.rules import down_components as down
+from pawl.core.rules import quorum
+from pawl.core.rules.down_components import API_SERVER
 from pawl.core.steps import api_server, binaries, component, etcd_health, startup_failure
 from pawl.core.steps.executors import performs
 from pawl.core.steps.reachability import wait_for_host

@@ -18,7 +18,7 @@ from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plural import abbreviate
 from pawl.core.ports.observer import StatePart
-from pawl.core.preflight.down_components import CRASHES
+from pawl.core.rules.down_components import CRASHES
 from pawl.core.steps import api_server, controllers, etcd_health, startup_failure
 from pawl.core.steps.component import (
     HOST_POLL_SECONDS,

@@ -15,7 +15,7 @@ from pawl.core.adapters.hosts import flagcheck
 from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts.cluster import EtcdMember
 from pawl.core.model.version import Version
-from pawl.core.preflight import etcd
+from pawl.core.rules import etcd
 from support.binaries import binaries
 from support.ports import free_ports
 

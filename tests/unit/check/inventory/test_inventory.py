@@ -35,10 +35,10 @@ from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.findings import Severity, finding
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.version import Minor
-from pawl.core.preflight.add_ons import Schedule
 from pawl.core.release_data import add_on_matrix
 from pawl.core.release_data.add_on_path import Install
 from pawl.core.release_data.store import default_release_data
+from pawl.core.rules.add_ons import Schedule
 from support.paths import ROOT
 
 # -- the table -------------------------------------------------------------------------------

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from pawl.core.engine.observation_history import ObservationHistory
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.observer import ALL_PARTS
-from pawl.core.preflight.quorum import stop_blocker
+from pawl.core.rules.quorum import stop_blocker
 from support.cluster_states import cluster
 
 ETCD = frozenset({"etcd"})

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from pawl.core.model.actions import (
     BackupEtcd,
+    Finalization,
     MoveEtcdLeader,
-    PointOfNoReturn,
     ReplaceMachine,
     Soak,
     UpgradeApiServer,
@@ -279,12 +279,12 @@ def test_without_emulation_a_canary_soaks_before_the_point_of_no_return(
     ]
     assert remaining == [s.id for s in steps[2:]], "a new plan must keep the soak and the approval"
     past_canary = make_plan(steps[5].action.after(with_canary), target)
-    assert not [s for s in past_canary.steps if isinstance(s.action, PointOfNoReturn)]
+    assert not [s for s in past_canary.steps if isinstance(s.action, Finalization)]
 
 
 def test_patch_upgrade_has_no_point_of_no_return() -> None:
     upgrade_plan = make_plan(cluster(), Target(kubernetes="1.36.4"))
-    assert not [s for s in upgrade_plan.steps if isinstance(s.action, PointOfNoReturn)]
+    assert not [s for s in upgrade_plan.steps if isinstance(s.action, Finalization)]
 
 
 def test_api_server_rollback_can_be_planned_until_finalization() -> None:

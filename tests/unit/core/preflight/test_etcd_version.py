@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from pawl.core.model.actions import PointOfNoReturn
+from pawl.core.model.actions import Finalization
 from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Target
 from pawl.core.planning.planner import plan
@@ -56,9 +56,7 @@ def test_plan_from_3_4_to_3_7_states_which_hop_has_no_online_downgrade() -> None
     async def losses() -> list[str]:
         cluster = SimCluster(etcd_version="3.4.16", elections=None)
         steps = plan(cluster.state(), Target(etcd="3.7.1"), cluster.config).steps
-        return [
-            step.action.consequence for step in steps if isinstance(step.action, PointOfNoReturn)
-        ]
+        return [step.action.consequence for step in steps if isinstance(step.action, Finalization)]
 
     assert ["no online downgrade" in text for text in run_virtual(losses())] == [True, False, False]
 

@@ -49,8 +49,8 @@ from pawl.core.planning import api_server_stops
 from pawl.core.planning.planner import plan
 from pawl.core.preflight import checks
 from pawl.core.preflight.checks import CODES, Facts
-from pawl.core.preflight.kubeadm_manifests import KubeadmConfig
 from pawl.core.preflight.plan_evidence import PlanEvidence
+from pawl.core.rules.kubeadm_manifests import KubeadmConfig
 from pawl.rehearsal.comparison import CODES as REHEARSAL_CODES
 from pawl.simulator.machine import release_checksums
 from support.cluster_states import TAKEN_AT, cluster, config

@@ -11,12 +11,12 @@ import pytest
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import KUBEADM_COREDNS, OLDEST_SUPPORTED
-from pawl.core.preflight import default_etcd, etcd
 from pawl.core.release_data import corefile, queries
 from pawl.core.release_data.corrections import decode_corrections
 from pawl.core.release_data.rows import Api, minor_sort_key
 from pawl.core.release_data.store import ReleaseData, default_release_data
 from pawl.core.release_data.table import table
+from pawl.core.rules import default_etcd, etcd
 from support.paths import ROOT
 
 EXTRACTS = ROOT / "tools" / "release_data" / "extracts"

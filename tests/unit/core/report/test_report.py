@@ -9,7 +9,7 @@ import pytest
 
 from pawl.core.model import events as e
 from pawl.core.model import probe_records as ev
-from pawl.core.model.actions import PointOfNoReturn, Preflight, UpgradeEtcdMember
+from pawl.core.model.actions import Finalization, Preflight, UpgradeEtcdMember
 from pawl.core.model.plan import Plan, Source, Step, Target
 from pawl.core.model.verification import MetricEvaluation
 from pawl.core.report import html, markdown
@@ -26,7 +26,7 @@ PLAN = Plan(
         Step(
             id="gate",
             phase="etcd",
-            action=PointOfNoReturn(approval="etcd-last-member", consequence="the old binary"),
+            action=Finalization(approval="etcd-last-member", consequence="the old binary"),
         ),
         Step(
             id="upgrade",

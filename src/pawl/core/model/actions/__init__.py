@@ -24,7 +24,7 @@ from pawl.core.model.actions.certificates import RenewCertificates
 from pawl.core.model.actions.checkpoints import (
     CheckNodeHealth,
     CheckRollbackReadiness,
-    PointOfNoReturn,
+    Finalization,
     Preflight,
     Soak,
     VerifyUpgrade,
@@ -89,7 +89,7 @@ AnyAction = (
     | InstallAddOn
     | UpgradeKubeProxy
     | Soak
-    | PointOfNoReturn
+    | Finalization
     | VerifyUpgrade
 )
 

@@ -81,7 +81,7 @@ class Soak(Gate, frozen=True, kw_only=True, tag="soak"):
         return self.seconds
 
 
-class PointOfNoReturn(Gate, frozen=True, kw_only=True, tag="point-of-no-return"):
+class Finalization(Gate, frozen=True, kw_only=True, tag="point-of-no-return"):
     """Wait for an operator to approve a finalization or a point of no return. `consequence`
     describes the rollback option that is lost after this step.
 

@@ -18,9 +18,9 @@ from pawl.core.planning import early_emulation
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.release_warnings import release_warnings
 from pawl.core.planning.rollback.paths import describe_best_effort
-from pawl.core.preflight import coredns, rollback_limits
 from pawl.core.preflight.checks.etcd_store import downgrade_flag_warnings
-from pawl.core.preflight.deletions import unfinished_replacements
+from pawl.core.rules import coredns, rollback_limits
+from pawl.core.rules.deletions import unfinished_replacements
 
 
 def warnings(draft: Draft, state: ClusterState, origin: Origin) -> Iterator[Finding]:

@@ -11,9 +11,9 @@ from pawl.core.model.plan import Target
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Version
 from pawl.core.planning.repair import can_repair
-from pawl.core.preflight import down_components as down
-from pawl.core.preflight import quorum
-from pawl.core.preflight.excluded_workers import Exclusion
+from pawl.core.rules import down_components as down
+from pawl.core.rules import quorum
+from pawl.core.rules.excluded_workers import Exclusion
 
 
 def instructions(state: ClusterState, target: Target) -> Iterator[str]:

@@ -18,7 +18,7 @@ from pawl.core.planning.rollback.restore import (
     identity_flags,
     revision_warnings,
 )
-from pawl.core.preflight.etcd import snapshot_tools
+from pawl.core.rules.etcd import snapshot_tools
 
 REASON = "pawl cannot restore the snapshot without SSH access to every etcd and control plane host."
 _PLACEHOLDER_VERSION = "3.6.0"

@@ -31,7 +31,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, RollbackPath, Step
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning.etcd import needs_downgrade
-from pawl.core.preflight import etcd, rollback_limits
+from pawl.core.rules import etcd, rollback_limits
 
 PREFIX = "rollback/"
 NONE, SNAPSHOT, PREVIOUS_MINOR = "none", "snapshot", "previous-minor"

@@ -29,8 +29,8 @@ from pawl.core.model.upgrade_record import (
     VersionChange,
 )
 from pawl.core.model.version import Minor, Version, minor_of
-from pawl.core.preflight import coredns
 from pawl.core.release_data.add_on_path import When
+from pawl.core.rules import coredns
 
 
 def records_of(plan: Plan, run: str, view: RunState | None = None) -> list[UpgradeRecord]:

@@ -17,10 +17,10 @@ from pawl.core.model.plan import KEEP, Target
 from pawl.core.model.upgrade_record import Part, PreviousVersions, UpgradeRecord, VersionChange
 from pawl.core.model.version import Minor, Version, release_prefix
 from pawl.core.planning.etcd import needs_downgrade
-from pawl.core.preflight import etcd
-from pawl.core.preflight.down_components import with_unlisted_members
-from pawl.core.preflight.rollback_limits import api_server_versions
-from pawl.core.preflight.versions import running, version_of
+from pawl.core.rules import etcd
+from pawl.core.rules.down_components import with_unlisted_members
+from pawl.core.rules.rollback_limits import api_server_versions
+from pawl.core.rules.versions import running, version_of
 
 
 class RollbackRequest(Struct, frozen=True, kw_only=True):

@@ -10,8 +10,8 @@ from pawl.core.model.facts.charts import ChartPreview
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Minor, Version
-from pawl.core.preflight.add_ons import Schedule, served_minors, unfinished_remedy
 from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.rules.add_ons import Schedule, served_minors, unfinished_remedy
 
 
 @check(N011="an add-on's version is unknown", N012="an add-on is not rolled out")

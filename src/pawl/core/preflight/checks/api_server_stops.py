@@ -8,8 +8,8 @@ from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import Installed
 from pawl.core.model.findings import Finding, finding
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
-from pawl.core.preflight import graceful_stop
 from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.rules import graceful_stop
 
 BY_PLAN = "No action is required: the plan sets it during the first restart"
 

@@ -14,7 +14,7 @@ from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.settings.hooks import RebootPolicy
 from pawl.core.model.settings.layout import CONTAINERD, CONTROL_PLANE, WORKER
 from pawl.core.preflight.checks.facts import Facts, check
-from pawl.core.preflight.container_runtime import planned_version
+from pawl.core.rules.container_runtime import planned_version
 
 _REMEDIES: dict[BootProblemKind, str] = {
     "swap": "Remove that swap configuration or mask its systemd unit, or set failSwapOn: false in "

@@ -8,7 +8,7 @@ from pawl.core.model.findings import Finding, finding
 from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.model.version import Minor, Version
 from pawl.core.preflight.checks.facts import Facts, check
-from pawl.core.preflight.container_runtime import is_selected, planned_version, skip_reason
+from pawl.core.rules.container_runtime import is_selected, planned_version, skip_reason
 
 _REMOVED_FEATURES = {
     "pull-schema-1-image": Minor(2, 0),

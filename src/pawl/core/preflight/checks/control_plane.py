@@ -14,9 +14,9 @@ from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.model.version import Version, minor_of
 from pawl.core.model.version_table import EMULATION_FLOOR
-from pawl.core.preflight import interrupted, skew
 from pawl.core.preflight.checks.facts import Facts, check
-from pawl.core.preflight.versions import running
+from pawl.core.rules import interrupted, skew
+from pawl.core.rules.versions import running
 
 
 def _etcd_goes_first(facts: Facts) -> bool:

@@ -13,11 +13,11 @@ from pawl.core.model.facts.flags import parse_bool
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.integers import parse_int
 from pawl.core.model.version import Version, minor_of
-from pawl.core.preflight import etcd, interrupted, quorum
 from pawl.core.preflight.checks.facts import Facts, check
-from pawl.core.preflight.etcd import MAX_LAG_ENTRIES
 from pawl.core.release_data.etcd_rules import RemovedEtcdFlag
 from pawl.core.release_data.known_problems import fixed_release, known_problems
+from pawl.core.rules import etcd, interrupted, quorum
+from pawl.core.rules.etcd import MAX_LAG_ENTRIES
 
 MAX_QUOTA_RATIO = 0.8
 """The maximum size of an etcd database, as a fraction of its quota."""

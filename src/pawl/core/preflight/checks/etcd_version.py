@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from pawl.core.model.findings import Finding, Severity, finding
 from pawl.core.model.version import Minor, Version
 from pawl.core.preflight.checks.facts import Facts, check
-from pawl.core.preflight.default_etcd import DEFAULT, MINIMUM, is_managed, pinned_version, required
 from pawl.core.release_data.known_problems import known_problems
 from pawl.core.release_data.rows import latest_patches_by_minor
+from pawl.core.rules.default_etcd import DEFAULT, MINIMUM, is_managed, pinned_version, required
 
 
 @check(

@@ -20,11 +20,11 @@ from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Version
-from pawl.core.preflight import skew
-from pawl.core.preflight.add_ons import Schedule, schedules
-from pawl.core.preflight.excluded_workers import Exclusion
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.store import ReleaseData, default_release_data
+from pawl.core.rules import skew
+from pawl.core.rules.add_ons import Schedule, schedules
+from pawl.core.rules.excluded_workers import Exclusion
 
 
 @dataclass(frozen=True, slots=True)

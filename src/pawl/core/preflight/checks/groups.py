@@ -10,9 +10,9 @@ from pawl.core.model.facts.groups import Group, GroupProblem, ProblemKind
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.version import Minor
-from pawl.core.preflight import quorum, skew
 from pawl.core.preflight.checks.facts import Facts, check
-from pawl.core.preflight.deletions import (
+from pawl.core.rules import quorum, skew
+from pawl.core.rules.deletions import (
     runs_no_etcd,
     unfinished_replacements,
     unknown_etcd_location,

@@ -13,8 +13,8 @@ from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import CONTAINERD
-from pawl.core.preflight import interrupted
 from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.rules import interrupted
 
 FREE_DISK_PER_ETCD_DATABASE = 3.0
 """Free disk space that an etcd member needs for snapshots, as a multiple of its database size."""

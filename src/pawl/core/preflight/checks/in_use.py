@@ -1,6 +1,6 @@
 """Checks for feature gates, flags, plugins and configuration kinds that the upgrade removes.
 
-The rules are defined in `pawl.core.preflight.removed`, and this module applies them to
+The rules are defined in `pawl.core.rules.removed`, and this module applies them to
 every component that the plan restarts. If the target binary is available, pawl also tests the
 configuration against it (PAWL-C010).
 """
@@ -14,8 +14,8 @@ from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.settings.layout import WORKER
 from pawl.core.model.version import Minor
-from pawl.core.preflight import removed
 from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.rules import removed
 
 CONTROL_PLANE = ("kube-apiserver", *CONTROLLERS)
 

@@ -13,8 +13,8 @@ from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import minor_of
-from pawl.core.preflight import interrupted, skew
 from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.rules import interrupted, skew
 from pawl.core.verify.analysis.checks import first_sample_deadline
 
 

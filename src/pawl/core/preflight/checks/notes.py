@@ -9,9 +9,9 @@ from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.findings import Finding, Subject, finding
 from pawl.core.model.release_notes import EvaluatedNote
 from pawl.core.model.version import Minor
-from pawl.core.preflight import skew
 from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.preflight.plan_evidence import PlanEvidence
+from pawl.core.rules import skew
 
 
 @check(K001="an urgent release note needs an acknowledgement", K006="a release note is an advisory")

@@ -10,8 +10,8 @@ from pawl.core.model.facts.images import FROZEN_REGISTRY, REGISTRY, registry_of
 from pawl.core.model.findings import Finding, finding
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import OLDEST_SUPPORTED
-from pawl.core.preflight import coredns, skew
 from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.rules import coredns, skew
 
 
 @check(H032="the cluster is older than pawl supports")

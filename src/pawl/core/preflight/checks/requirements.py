@@ -27,9 +27,9 @@ from pawl.core.model.version_table import (
 )
 from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.preflight.checks.in_use import target_minor, upgraded_components
-from pawl.core.preflight.container_runtime import with_planned_runtimes
-from pawl.core.preflight.removed import gates
 from pawl.core.release_data.rows import VersionRequirement, minor_sort_key
+from pawl.core.rules.container_runtime import with_planned_runtimes
+from pawl.core.rules.removed import gates
 
 _RUNTIME = re.compile(r"^(?P<name>[\w-]+)(?:://| )v?(?P<version>\d+\.\d+(?:\.\d+)?)")
 

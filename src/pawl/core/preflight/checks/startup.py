@@ -17,10 +17,10 @@ from pawl.core.model.plan import Target
 from pawl.core.model.plural import counted
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import WORKER
-from pawl.core.preflight import renewal
 from pawl.core.preflight.checks.etcd import data_directory, setting_sources
 from pawl.core.preflight.checks.etcd_store import v2_store
 from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.rules import renewal
 
 _DAY = 86_400.0
 _CLOCK_SKEW = 300.0

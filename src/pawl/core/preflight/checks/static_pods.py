@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from pawl.core.model.facts.flags import name_of
 from pawl.core.model.findings import Finding, finding
 from pawl.core.model.version import Version, minor_of
-from pawl.core.preflight import etcd
 from pawl.core.preflight.checks.facts import Facts, check
-from pawl.core.preflight.graceful_stop import managed_flags
-from pawl.core.preflight.kubeadm_manifests import manual_flags
+from pawl.core.rules import etcd
+from pawl.core.rules.graceful_stop import managed_flags
+from pawl.core.rules.kubeadm_manifests import manual_flags
 
 
 @check(H017="static pod flags do not match kubeadm-config")

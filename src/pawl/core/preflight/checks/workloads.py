@@ -10,9 +10,9 @@ from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, workloads_of
 from pawl.core.model.findings import Finding, finding
-from pawl.core.preflight import interrupted
-from pawl.core.preflight.add_ons import add_ons_in_scope
 from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.rules import interrupted
+from pawl.core.rules.add_ons import add_ons_in_scope
 
 
 @check(W000="some workloads could not be read")

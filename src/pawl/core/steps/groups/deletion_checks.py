@@ -10,7 +10,7 @@ from pawl.core.engine.gate import Check
 from pawl.core.model.actions import RepairMachine, ReplaceMachine
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated, violated_if
 from pawl.core.model.facts.cluster import PRESSURE
-from pawl.core.preflight.deletions import ETCD_LOCATION, runs_no_etcd, unknown_etcd_location
+from pawl.core.rules.deletions import ETCD_LOCATION, runs_no_etcd, unknown_etcd_location
 from pawl.core.steps import control_plane_checks, node_checks
 from pawl.core.steps.groups.control import GroupControl, observe_cluster
 from pawl.core.steps.groups.successor import unhealthy_reason

@@ -13,7 +13,7 @@ from pawl.core.engine import gate
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import Refused, StepFailed, Unreachable
 from pawl.core.model.facts.groups import Machine
-from pawl.core.preflight.down_components import with_unlisted_members
+from pawl.core.rules.down_components import with_unlisted_members
 from pawl.core.steps.groups.control import GroupControl
 
 

@@ -20,7 +20,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine, Replacement
 from pawl.core.model.plural import abbreviate
 from pawl.core.planning.repair import etcd_data_blocker
-from pawl.core.preflight import down_components as down
+from pawl.core.rules import down_components as down
 from pawl.core.steps import api_server
 from pawl.core.steps.executors import performs
 from pawl.core.steps.groups import etcd_disk, ownership, retirement, successor, template

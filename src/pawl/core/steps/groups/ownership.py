@@ -15,8 +15,8 @@ from pawl.core.model.actions.groups import ESTABLISHED, GroupAction
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.groups import Group, Machine, Replacement
-from pawl.core.preflight.deletions import UNFINISHED
-from pawl.core.preflight.pool_sizes import planned_size
+from pawl.core.rules.deletions import UNFINISHED
+from pawl.core.rules.pool_sizes import planned_size
 
 _SELECTED = "selected"
 """The prefix of the milestone that names a machine that a step has selected for deletion."""

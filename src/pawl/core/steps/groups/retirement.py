@@ -19,7 +19,7 @@ from pawl.core.model.facts.groups import Replacement
 from pawl.core.model.plural import counted
 from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.watch import WatchedVolume, WatchEvent
-from pawl.core.preflight import down_components
+from pawl.core.rules import down_components
 from pawl.core.steps import api_server, etcd_health, nodes
 from pawl.core.steps.controllers import release_lease
 from pawl.core.steps.cordons import uncordon

@@ -18,7 +18,7 @@ from pawl.core.model.facts.groups import GroupRole, Machine, Replacement
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.text import single_line
 from pawl.core.model.version import release_prefix
-from pawl.core.preflight import skew
+from pawl.core.rules import skew
 from pawl.core.steps import api_server, etcd_health
 from pawl.core.steps.cordons import set_scale_down, uncordon
 from pawl.core.steps.daemonsets import require_same_daemonsets, wait_for_daemonsets

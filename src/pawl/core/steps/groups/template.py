@@ -18,7 +18,7 @@ from pawl.core.model.plan import Step
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.redaction import seal_command
 from pawl.core.model.version import Minor
-from pawl.core.preflight import down_components, skew
+from pawl.core.rules import down_components, skew
 from pawl.core.steps.groups.control import GroupControl
 
 

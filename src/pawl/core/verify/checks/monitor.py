@@ -39,7 +39,7 @@ from pawl.core.model.version import Version
 from pawl.core.planning.rollback import advice
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.journal import RunLog
-from pawl.core.preflight.versions import version_of
+from pawl.core.rules.versions import version_of
 from pawl.core.verify.analysis.checks import MAX_LOOKBACK_SECONDS
 from pawl.core.verify.analysis.evaluation import evaluate_checks
 from pawl.core.verify.analysis.limits import Period

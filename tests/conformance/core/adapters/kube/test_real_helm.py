@@ -30,7 +30,7 @@ from pawl.core.model.facts.charts import ChartPreview, PlannedChart
 from pawl.core.model.facts.workloads import HelmRelease
 from pawl.core.model.settings.add_ons import with_version
 from pawl.core.model.settings.machines import HostConfig
-from pawl.core.preflight.add_ons import unfinished_remedy
+from pawl.core.rules.add_ons import unfinished_remedy
 from support.helm_charts import crd, write_files
 from support.kube_apiserver import Api, api_server
 from support.third_party import conda_package

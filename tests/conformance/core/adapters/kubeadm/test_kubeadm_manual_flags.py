@@ -14,7 +14,7 @@ from pawl.core.adapters.hosts.runtimes.manifest import Manifest
 from pawl.core.adapters.kube.kubeadm_config import for_listing_images, with_api_server_flags
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import KUBEADM_COREDNS
-from pawl.core.preflight.kubeadm_manifests import manual_flags
+from pawl.core.rules.kubeadm_manifests import manual_flags
 from support.binaries import binaries
 from support.versions import NEW, OLD
 

@@ -1,0 +1,1 @@
+"""Rehearse a plan on a copy of the cluster's data."""

@@ -1,0 +1,1 @@
+"""Describe a cluster and its runs: status, reports, notifications and support bundles."""

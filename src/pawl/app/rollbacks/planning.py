@@ -1,0 +1,142 @@
+"""Supply the planner's inputs for a rollback's target, and check the resulting plan."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from msgspec.structs import replace
+
+from pawl.app.cluster import Cluster
+from pawl.app.planning.restart_checks import with_restart_checks
+from pawl.app.planning.template_preview import require_publishable, with_version_files
+from pawl.app.rollbacks.history import journal_run
+from pawl.app.rollbacks.readiness import with_findings, with_readiness
+from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
+from pawl.core.engine import plan_records
+from pawl.core.engine.checksums import with_rollback_checksums
+from pawl.core.model.binaries import Binaries
+from pawl.core.model.errors import Refused, Unreachable
+from pawl.core.model.facts.cluster import ClusterState, Unread
+from pawl.core.model.facts.kubespray import Kubespray
+from pawl.core.model.findings import Finding
+from pawl.core.model.plan import Origin, Plan, Target
+from pawl.core.model.similar_findings import merge_unread
+from pawl.core.model.version import Version
+from pawl.core.planning import planner
+from pawl.core.planning.downgrade import reverts_finalization
+from pawl.core.planning.kubespray import version_prefix
+from pawl.core.planning.repair import repair_blockers
+from pawl.core.planning.rollback import manual_repair
+from pawl.core.planning.rollback.restore import RestoredVersions
+from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
+from pawl.core.preflight.rollback_checks import rollback_preflight
+from pawl.core.rules import down_components, interrupted
+from pawl.core.rules.deletions import ETCD_LOCATION
+from pawl.core.rules.excluded_workers import Exclusion, exclude
+
+
+async def plan_for_target(
+    cluster: Cluster,
+    state: ClusterState,
+    target: Target,
+    origin: Origin,
+    report: ProgressCallback = ignore_progress,
+    restored: RestoredVersions | None = None,
+    *,
+    is_preview: bool = True,
+) -> Plan | None:
+    """Return the rollback plan for a target, or None if the cluster has reached it.
+
+    If it repairs the control plane (`Plan.is_repair`), another plan for the target must follow.
+    See `with_readiness` for `report` and `is_preview`, and `planner.plan_rollback` for the
+    other arguments.
+
+    Raises:
+        Refused: Part of the cluster cannot be read, or the cluster is not ready for the rollback.
+        ArtifactError: An old release cannot be downloaded.
+    """
+    excluded = _skipped_workers(cluster, state, target)
+    state = excluded.apply(state)
+    make = partial(planner.plan_rollback, state, target, cluster.config, origin, restored=restored)
+    waived: list[Finding] = []
+    binaries: tuple[Binaries, ...] = ()
+    can_confirm = plan_records.trusted_hosts(state) or any(a.ready for a in state.api_servers)
+    # Others may be able to write to the journal, so the hosts must confirm the upgrade's plan.
+    if (
+        can_confirm
+        and (found := journal_run(cluster, origin.run))
+        and await plan_records.read(cluster, found[0])
+    ):
+        upgrade, view = found
+        kubespray = Kubespray(prefix=version_prefix(upgrade))
+        binaries = upgrade.binaries
+        make = partial(make, binaries=binaries, kubespray=kubespray)
+        # The workload waivers of a completed upgrade may have expired or been revoked since.
+        is_past = view.outcome == "done" and reverts_finalization(state, target)
+        codes = ETCD_LOCATION if is_past else ("PAWL-W", ETCD_LOCATION)
+        waived = [f for f in upgrade.findings if f.waived and f.code.startswith(codes)]
+    repair = partial(planner.plan_repair, state, target, cluster.config, origin, binaries=binaries)
+    if restored is not None and down_components.has_outage(state):
+        plan = repair(restored=restored)  # The restore needs only the binaries.
+    elif restored is not None or (plan := repair()) is None:
+        _require_readable(state, target)
+        plan = make()
+        if plan and any(step.action.node or step.action.changed_add_ons for step in plan.steps):
+            plan = make(moves=await _forecast_drains(cluster, plan, state))
+    if plan is None:
+        return None
+    plan = replace(
+        plan, findings=(*plan.findings, *waived, *manual_repair.skipped_workers(excluded, target))
+    )
+    await require_publishable(state, plan, cluster.templates)
+    plan = with_version_files(plan, cluster.templates)
+    plan = await with_rollback_checksums(plan, state, cluster.artifacts, cluster.runtime)
+    if plan.origin and plan.origin.from_minor:
+        return await with_readiness(cluster, plan, state, report, is_preview=is_preview)
+    if plan.replaces_without_api:
+        plan = with_findings(cluster, plan, state, repair_blockers(state, plan))
+    warnings = rollback_preflight(plan, state, cluster.config)
+    return replace(plan, findings=(*plan.findings, *warnings)).with_digest()
+
+
+def _skipped_workers(cluster: Cluster, state: ClusterState, target: Target) -> Exclusion:
+    """Return the unavailable workers that need no rollback, or that pawl cannot reach."""
+    repairable = [
+        node.name
+        for node in state.nodes
+        if target.kubernetes and node.kubelet and target.reverts_node(Version.parse(node.kubelet))
+        if (host := state.host(node.host)) and not host.ssh_failed
+    ]
+    return exclude(state, target, cluster.config.policy.limits, busy=repairable)
+
+
+def is_readable(cluster: Cluster, state: ClusterState, target: Target) -> bool:
+    """Return whether pawl can read everything that it needs for a rollback without a repair."""
+    state = _skipped_workers(cluster, state, target).apply(state)
+    return not interrupted.unexplained(state, target)
+
+
+def _require_readable(state: ClusterState, target: Target) -> None:
+    """Raise `Refused` if anything is unreadable, other than what an interrupted run has stopped."""
+    if unavailable := interrupted.unexplained(state, target):
+        reasons = [
+            f"{source} could not be read: {why}" for source, why in merge_unread(unavailable)
+        ]
+        remedies = [*manual_repair.instructions(state, target)] or [
+            "pawl needs the full cluster state to plan a rollback. Restore the unavailable "
+            "components first."
+        ]
+        raise Refused([*reasons, *remedies])
+
+
+async def _forecast_drains(cluster: Cluster, plan: Plan, state: ClusterState) -> DrainForecast:
+    """Predict a rollback's drains, because the workloads may have changed since the upgrade."""
+    nodes = tuple(s.action.node for s in plan.steps if s.action.node)
+    try:
+        facts = await with_restart_checks(cluster.kube, await cluster.workloads.read(), nodes)
+    except Unreachable as error:  # Each drain reads the workloads again.
+        return DrainForecast(unread=(Unread(source="workloads", why=str(error)),))
+    runtime = max(step.action.maintenance.containerd for step in plan.steps)
+    target = replace(plan.target, containerd=runtime, nodes=nodes)
+    timeout = cluster.config.policy.timeouts.eviction
+    return forecast_drains(facts, state, target, pace=plan.pace, eviction_timeout=timeout)

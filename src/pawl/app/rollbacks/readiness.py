@@ -1,0 +1,239 @@
+"""Check whether a cluster is ready to return to the previous minor version.
+
+The checks compare the cluster with the release data, and a rehearsal finds the remaining problems.
+Both only read from the cluster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from pawl.app.check.inventory import load_ownership, owner_lookup
+from pawl.app.check.plan_evidence import validate_flags_locally
+from pawl.app.check.release_data import load_addon_table, release_data_for
+from pawl.app.check.waivers import load_if_exists
+from pawl.app.cluster import Cluster
+from pawl.app.planning.plan import skipped_checks
+from pawl.app.rollbacks.rehearsal import RollbackRehearsal
+from pawl.check.adapters.rollback import check_objects, find_downgrade, unread_source
+from pawl.check.inventory.facts import InventoryFacts
+from pawl.check.ports.scan import AuditLogs
+from pawl.check.rollback.components import add_on_findings, new_settings
+from pawl.check.rollback.objects import ObjectCheck
+from pawl.check.rollback.versions import Downgrade
+from pawl.core.model import waivers
+from pawl.core.model.actions import CheckRollbackReadiness
+from pawl.core.model.dates import iso_date
+from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Finding, Location, Subject, finding
+from pawl.core.model.plan import Plan, SkippedCheck, Step
+from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
+from pawl.core.model.version import Version
+from pawl.core.planning.repair import repair_blockers
+from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback, ignore_progress
+from pawl.core.ports.inuse import HostConfigSnapshot
+from pawl.core.preflight.rollback_checks import rollback_preflight
+from pawl.core.report.runbook import OwnerLookup
+from pawl.core.rules.removed import ComponentUpgrade
+
+REHEARSAL_SECONDS = 105.0
+"""The duration of a rollback's rehearsal for a test cluster, on two cores."""
+
+
+async def with_readiness(
+    cluster: Cluster,
+    plan: Plan,
+    state: ClusterState,
+    report: ProgressCallback = ignore_progress,
+    *,
+    is_preview: bool = True,
+) -> Plan:
+    """Return a plan that lowers the API servers' minor version, with its readiness findings.
+
+    Args:
+        plan: The rollback plan. Its target is the old Kubernetes release.
+        state: The cluster state from which the plan was made.
+        report: Receives the progress of the checks and the rehearsal.
+        is_preview: If false, the plan starts now, so a later step rehearses it if possible.
+
+    Raises:
+        Refused: A blocker has no waiver. The error lists all such blockers.
+    """
+    config, old = cluster.config, Version.parse(plan.target.kubernetes)
+    report(ArtifactProgress(text=f"Checking whether the cluster is ready for Kubernetes {old}"))
+    readings = [r for r in await cluster.read_host_usage() if state.host(r.use.host)]
+    host, new, downgrade = find_downgrade(release_data_for(config), state, readings, old)
+    skipped = {name: why for name, why in skipped_checks((), config).items() if name != "changelog"}
+    objects, facts = ObjectCheck(downgrade), InventoryFacts()
+    found = [*rollback_preflight(plan, state, config), *repair_blockers(state, plan)]
+    if not downgrade.data.covers(downgrade.new):
+        found.append(
+            unread_source("release data", f"this pawl version ends at {downgrade.data.newest}")
+        )
+    has_api = any(server.ready for server in state.api_servers)
+    if not has_api:
+        found.append(_unchecked_objects(old, state))
+        skipped |= dict.fromkeys(("scan", "inventory"), "the API is down")
+    if "scan" not in skipped:
+        found += await check_objects(cluster.object_source(state, host), objects)
+    if "hosts" not in skipped:
+        found += await _check_settings(cluster, state, readings, downgrade, old)
+    if "inventory" not in skipped:
+        try:
+            facts = await cluster.inventory_source(None, AuditLogs(), clients=False).read()
+        except PawlError as error:
+            found.append(unread_source("add-ons", str(error)))
+        # The API servers that a repair replaces cannot report their metrics.
+        down = [a.url for a in state.api_servers if plan.is_repair and a.url and not a.ready]
+        unread = (each for each in facts.unread if not each.source.endswith(tuple(down)))
+        found += (unread_source(each.source, each.why) for each in unread)
+        addons = load_addon_table(config.findings.addons)
+        found += add_on_findings(facts, addons, new, old, _reverted_add_ons(plan, state))
+    accepted = load_if_exists(Path(config.findings.waivers)).by_code
+    rehearsal, reason = RollbackRehearsal(cluster, plan, state, readings, objects), ""
+    may_wait = not (is_preview or rehearsal.earlier_result() or cluster.sandbox_blocker())
+    if not has_api:
+        reason = "the API is down"
+    elif plan.target.emulate:
+        reason = "it precedes the old API server binary, which this plan does not start"
+    elif may_wait and any(isinstance(s.action, CheckRollbackReadiness) for s in plan.steps):
+        plan = replace(plan, steps=tuple(map(_with_rehearsal, plan.steps)))
+    else:
+        rehearsed, reason = await rehearsal.findings(accepted, report)
+        found += rehearsed
+    skipped |= {"rehearsal of the rollback": reason.rstrip(".")} if reason else {}
+
+    lookup = owner_lookup(facts, load_ownership(config.findings.owners))
+    owned = sorted(_with_owners(found, objects, lookup), key=lambda f: (f.severity.rank, f.code))
+    gaps = (SkippedCheck(name=name, why=why) for name, why in skipped.items())
+    plan = replace(plan, skipped_checks=(*plan.skipped_checks, *gaps))
+    return with_findings(cluster, plan, state, owned)
+
+
+def with_findings(
+    cluster: Cluster, plan: Plan, state: ClusterState, found: Sequence[Finding]
+) -> Plan:
+    """Add findings and their waivers to a rollback plan. Raise `Refused` if a blocker remains."""
+    accepted = load_if_exists(Path(cluster.config.findings.waivers)).by_code
+    marked, used, _, _ = waivers.mark(found, accepted, iso_date(state.taken_at))
+    if blockers := [each for each in marked if each.is_blocking]:
+        raise Refused(waivers.format_blockers(blockers), blockers)
+    return replace(
+        plan, findings=(*marked, *plan.findings), waivers=tuple(sorted({*plan.waivers, *used}))
+    ).with_digest()
+
+
+def _with_rehearsal(step: Step) -> Step:
+    if not isinstance(step.action, CheckRollbackReadiness):
+        return step
+    why = f"{step.why} Rehearses the old API server on an etcd snapshot."
+    return replace(
+        step, action=CheckRollbackReadiness(rehearse=True), why=why, seconds=REHEARSAL_SECONDS
+    )
+
+
+async def check_again(
+    cluster: Cluster, plan: Plan, state: ClusterState, *, rehearse: bool
+) -> tuple[list[Finding], str]:
+    """Check the objects during a rollback. See `ClusterPorts.rollback_findings`."""
+    config, old = cluster.config, Version.parse(plan.target.kubernetes)
+    readings = [r for r in await cluster.read_host_usage() if state.host(r.use.host)]
+    host, _, downgrade = find_downgrade(release_data_for(config), state, readings, old)
+    objects = ObjectCheck(downgrade)
+    found = await check_objects(cluster.object_source(state, host), objects)
+    if not rehearse:
+        return found, ""
+    accepted = load_if_exists(Path(config.findings.waivers)).by_code
+    rehearsal = RollbackRehearsal(cluster, plan, state, readings, objects)
+    rehearsed, reason = await rehearsal.findings(accepted)
+    return [*found, *rehearsed], reason
+
+
+def _unchecked_objects(old: Version, state: ClusterState) -> Finding:
+    snapshot = "begins with" if state.etcd_access else "has no access to etcd, so first take"
+    new = old.minor_line + 1
+    return finding(
+        "B006",
+        f"objects of Kubernetes {new}",
+        f"cannot be checked, because the API is down. Kubernetes {old} hides the objects and "
+        f"fields that only {new} supports, and may fail if the cluster has ever run {new + 1}.",
+        f"Accept this risk, and repeat the command. The repair {snapshot} an etcd snapshot.",
+    )
+
+
+async def _check_settings(
+    cluster: Cluster,
+    state: ClusterState,
+    readings: Sequence[HostConfigSnapshot],
+    downgrade: Downgrade,
+    old: Version,
+) -> list[Finding]:
+    """Compare the hosts' settings with the release data, and then test them with old binaries."""
+    api = await cluster.api_facts() if any(a.ready for a in state.api_servers) else None
+    joining = [api.kubelet_config] if api and api.kubelet_config else []
+
+    def report(host: str, name: str, problem: str, where: Location | str) -> Finding:
+        # pawl cannot read the settings of the template that replaces a machine.
+        is_replaced = bool((facts := state.host(host)) and facts.group)
+        remedy = "Remove the setting and restart the component, one host at a time."
+        if is_replaced:
+            remedy = "Check that the template for the old version does not have this setting."
+        elif any(use.host == host for use in joining):
+            remedy = "Remove the setting from the ConfigMap, or new nodes will fail to join."
+        subject = Subject(name, host=host, part=f"{where} {problem}")
+        return finding("B004", subject, problem, remedy, warn=is_replaced, where=where)
+
+    names, proxies = (*CONTROL_PLANE, *WORKER), api.proxies if api else ()
+    uses = (*(reading.use for reading in readings), *(proxies or ()), *joining)
+    found = [
+        report(use.host, name, f"uses {setting}, which {name} {old} does not have.", where)
+        for use in uses
+        for name in names
+        for setting, where in new_settings(
+            ComponentUpgrade(use, name, downgrade.old, downgrade.data)
+        )
+    ]
+    if not found and "binaries" not in cluster.config.findings.skip:
+        binaries = [(name, str(old)) for name in names if any(r.use.of(name) for r in readings)]
+        _, _, rejected = await validate_flags_locally(
+            cluster.flag_validator, readings, binaries, ""
+        )
+        found += (
+            report(r.host, r.component, f"would not start with {old}: {r.complaint}", r.where)
+            for r in rejected
+        )
+    if proxies is None:
+        found.append(unread_source("kube-proxy configuration", "an API request failed."))
+    unread = (unread_source(f"{u.source} on {use.host}", u.why) for use in uses for u in use.unread)
+    return [*found, *unread]
+
+
+def _reverted_add_ons(plan: Plan, state: ClusterState) -> set[str]:
+    after = state
+    for step in plan.steps:
+        after = step.action.after(after)
+    # PAWL-B011 and PAWL-B020 cover the add-ons that stay new until the rest of the rollback.
+    later = set(KUBEADM_ADD_ONS if plan.is_repair or plan.target.emulate else ())
+    if plan.is_repair and (previous := plan.target.previous):
+        later |= {change.workload for change in previous.add_ons if not change.is_irreversible}
+    reverted = [a for a in state.add_ons if a.workload in later or after.add_on(a.workload) != a]
+    return {name for add_on in reverted for name in add_on.workloads}
+
+
+def _with_owners(
+    found: Iterable[Finding], objects: ObjectCheck, lookup: OwnerLookup
+) -> Iterator[Finding]:
+    """Yield the first finding for each problem, with the object's owner or else its writers."""
+    unique: dict[tuple[str, str], Finding] = {}
+    for each in found:
+        unique.setdefault((each.subject, each.about.part or each.message), each)
+    for each in unique.values():
+        about, writers = each.about, objects.writers.get(each.subject)
+        owner = objects.owners.get(each.subject) or lookup(about.namespace, about.kind, about.name)
+        origin = f" Owner: {owner}." if owner else f" Written by {writers}." if writers else ""
+        yield replace(each, message=f"{each.message.rstrip('.')}.{origin}")

@@ -1,0 +1,1 @@
+"""Select, start, execute and monitor the runs of upgrades and rollbacks."""

@@ -1,0 +1,1 @@
+"""Create and open the simulated cluster of `pawl demo`."""

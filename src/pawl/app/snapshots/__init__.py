@@ -1,0 +1,1 @@
+"""Save, inspect and restore etcd snapshots. None of this needs the Kubernetes API."""

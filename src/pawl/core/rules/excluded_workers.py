@@ -1,0 +1,166 @@
+"""Selects the workers that a plan or a run leaves out, so that they do not block the other nodes.
+
+A worker is left out if it is not part of the plan, or if it is one of a few unavailable workers.
+Its version must also be within the skew policy of the target, because it can return at any time.
+The checks and the planner then see a cluster state without that worker.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Target
+from pawl.core.model.plural import abbreviate, counted
+from pawl.core.model.settings.policy import LimitConfig
+from pawl.core.model.version import minor_of
+from pawl.core.rules import interrupted, skew
+
+WORKERS_PER_SKIP, MAX_SKIPPED = 10, 10
+"""By default, one worker in ten may be unavailable, but no more than ten. More failures suggest a
+common cause, and a smaller cluster is unlikely to have the spare capacity for a drain."""
+
+
+class Worker(Struct, frozen=True, kw_only=True):
+    """A worker, by the names of its node and its host.
+
+    Attributes:
+        problem: Why the worker is unavailable, such as "is not Ready", or "" if it is available.
+        is_dead: Whether it has a Node object that is not Ready.
+        versions: The versions of its kubelet and kube-proxy, as far as they are known.
+    """
+
+    node: str
+    host: str
+    problem: str = ""
+    is_dead: bool = False
+    versions: tuple[str, ...] = ()
+
+
+class Exclusion(Struct, frozen=True, kw_only=True):
+    """The workers that are left out. `refusal` explains why unavailable workers are not."""
+
+    workers: tuple[Worker, ...] = ()
+    refusal: str = ""
+
+    @property
+    def unavailable(self) -> tuple[Worker, ...]:
+        return tuple(w for w in self.workers if w.problem)
+
+    @property
+    def dead_nodes(self) -> list[str]:
+        return [w.node for w in self.workers if w.is_dead]
+
+    def apply(self, state: ClusterState) -> ClusterState:
+        """Return the cluster state without these workers, their read errors and their pods."""
+        if not self.workers:
+            return state
+        nodes, hosts = {w.node for w in self.workers}, {w.host for w in self.workers}
+        sources = {f"host {name}" for name in hosts}
+        dead = len(self.dead_nodes)
+        return replace(
+            state,
+            add_ons=tuple(
+                replace(a, rolling="") if a.is_rolled_out(dead) else a for a in state.add_ons
+            ),
+            nodes=tuple(n for n in state.nodes if n.name not in nodes),
+            hosts=tuple(h for h in state.hosts if h.name not in hosts),
+            unread=tuple(u for u in state.unread if u.source not in sources),
+        )
+
+
+def workers_of(state: ClusterState) -> list[Worker]:
+    """Return the nodes whose host is unknown or has only the worker role."""
+    hosts = {h.name: h for h in state.hosts}
+    found = []
+    for node in state.nodes:
+        name, problem = node.host or node.name, ""
+        if (host := hosts.get(name)) and host.roles != ("worker",):
+            continue
+        if host and host.ssh_failed:
+            problem = "is unreachable over SSH"
+        elif not node.ready and not interrupted.is_node_interrupted(node, state):
+            problem = "is not Ready"
+        versions = tuple(filter(None, (node.kubelet, node.kube_proxy)))
+        found.append(
+            Worker(
+                node=node.name,
+                host=name,
+                problem=problem,
+                is_dead=not node.ready,
+                versions=versions,
+            )
+        )
+    return found
+
+
+def exclude(
+    state: ClusterState,
+    target: Target,
+    limits: LimitConfig,
+    *,
+    planned: Collection[str] | None = None,
+    busy: Collection[str] = (),
+    changed: Collection[str] = (),
+) -> Exclusion:
+    """Return the workers to leave out of an upgrade to `target`.
+
+    Args:
+        planned: The names of the nodes and hosts that the plan covers, or None while planning.
+        busy: The nodes and hosts that running steps need. They are never left out.
+        changed: The nodes that the run has changed. Only one of them may be unavailable, because a
+            second one suggests that the upgrade is the cause.
+    """
+    if any(u.source == "nodes" for u in state.unread):
+        return Exclusion()
+    workers = workers_of(state)
+    idle = [w for w in workers if w.node not in busy and w.host not in busy]
+    unplanned = {w.node for w in idle if planned is not None and w.node not in planned}
+    # A rollback may end an outage, so it cannot wait for the workers that are powered off.
+    unreachable = {h.name for h in state.hosts if h.ssh_failed} if target.previous else set()
+    if target.previous and not state.groups:  # Nor can pawl reach a host that pawl.yaml omits.
+        unreachable |= {w.host for w in workers if state.host(w.host) is None}
+    lost = [w for w in idle if w.is_dead and w.host in unreachable and w.node not in changed]
+    # A running worker matters only if the rollback changes it, or the API servers' binary.
+    if target.emulate or not target.includes("control-plane"):
+        for worker in (w for w in idle if w.problem and w.host in unreachable and not w.is_dead):
+            node = state.node(worker.node)
+            if not (node and target.includes("nodes") and target.selects_node(node, state)):
+                lost.append(worker)
+    idle = [w for w in idle if w not in lost]
+    down = [w for w in idle if w.problem and w.node not in unplanned]
+    others = [w for w in idle if w.node in unplanned and _is_within_skew(w, target)]
+    with_node = {w.host for w in workers}
+    others += [
+        Worker(node=h.name, host=h.name, problem="is unreachable over SSH and has no Node object")
+        for h in state.hosts
+        if h.roles == ("worker",) and h.ssh_failed and h.name not in with_node
+        if h.name not in busy and state.node(h.name) is None
+    ]
+    limit = max(limits.max_quarantined, min(len(workers) // WORKERS_PER_SKIP, MAX_SKIPPED))
+    suspects = [w.node for w in down if w.node in changed]
+    refusal = ""
+    if skewed := [w.node for w in down if not _is_within_skew(w, target)]:
+        refusal = f"The version of {abbreviate(skewed)} would violate the version skew policy."
+    elif len(down) > limit:
+        refusal = (
+            f"{counted(len(down), 'worker', 'are')} unavailable, and pawl skips at most {limit} in "
+            f"this cluster. To skip more, set policy.limits.max_quarantined to {len(down)}."
+        )
+    elif len(suspects) > max(1, limits.max_quarantined):
+        refusal = f"{abbreviate(suspects)} became unavailable after this run changed them."
+    return Exclusion(workers=(*others, *lost, *(() if refusal else down)), refusal=refusal)
+
+
+def _is_within_skew(worker: Worker, target: Target) -> bool:
+    """Return whether the worker may keep its version with API servers at the target version."""
+    goal = minor_of(target.kubernetes)
+    return goal is None or all(
+        minor is not None
+        and minor.major == goal.major
+        and 0 <= goal - minor <= skew.max_node_skew(minor)
+        for minor in map(minor_of, worker.versions)
+    )

@@ -1,0 +1,166 @@
+"""Repeat the checks of a plan against the live cluster, before its first change and before a
+rollback returns to the old API server."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from pawl.core.decision import dead_workers
+from pawl.core.drain.planning.forecast import (
+    DrainForecast,
+    forecast_drains,
+    unplanned_changes,
+)
+from pawl.core.engine.context import Context
+from pawl.core.model import waivers
+from pawl.core.model.actions import (
+    CheckRollbackReadiness,
+    Preflight,
+)
+from pawl.core.model.dates import iso_date
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.events import StateObserved
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.plan import Plan
+from pawl.core.model.plural import counted
+from pawl.core.model.run_state import RunState
+from pawl.core.model.settings.config import Config
+from pawl.core.model.similar_findings import describe_unread
+from pawl.core.model.waivers import format_blockers
+from pawl.core.preflight import checks
+from pawl.core.preflight.checks import hosts
+from pawl.core.rules import interrupted
+from pawl.core.rules.root_causes import root_causes
+from pawl.core.steps import etcd_health
+from pawl.core.steps.applications import (
+    wait_for_applications,
+)
+from pawl.core.steps.executors import performs
+from pawl.core.steps.groups.replacement import settle_replacements
+from pawl.core.steps.patience import CHECK_INTERVAL_SECONDS, TRANSIENT_SECONDS
+from pawl.core.steps.pod_network import take_baseline
+
+_HEALTH = "C001 C002 C007 E001 E002 E005 E006 N001 N012 W101 W103 W104 W109 W117"
+RECOVERABLE_CODES = frozenset(f"PAWL-{code}" for code in _HEALTH.split())
+"""The codes of the preflight findings about cluster health and whether nodes can be drained. If
+these checks passed at planning time, they usually pass again soon, for example after a Deployment
+rollout or a node reboot."""
+
+
+@performs(Preflight)
+async def preflight(action: Preflight, ctx: Context) -> str:
+    """Repeat all preflight checks against the live cluster, immediately before the first change."""
+    if not ctx.plan.binaries and any(s.action.installs(ctx.state) for s in ctx.plan.steps):
+        raise StepFailed(
+            "the plan was created from a saved state and has no checksums, so it is only for "
+            "review. Create a plan from the live cluster with `pawl plan`."
+        )
+    for settled in await settle_replacements(ctx):
+        ctx.waiting(settled)
+    began = blocked_since = ctx.now()
+    recovery_timeout = max(TRANSIENT_SECONDS, ctx.policy.recovery_timeout)
+    while True:
+        ctx.safe_point()
+        reasons, is_recoverable, note = await _run_preflight_checks(ctx)
+        if not reasons:
+            break
+        blocked_since = ctx.now() if is_recoverable else blocked_since
+        if ctx.now() - blocked_since >= TRANSIENT_SECONDS or ctx.now() - began >= recovery_timeout:
+            details = "\n".join(f"  - {reason}" for reason in reasons)
+            raise StepFailed(f"preflight checks failed:\n{details}")
+        ctx.waiting(reasons[0])
+        await ctx.sleep(CHECK_INTERVAL_SECONDS)
+    if len(ctx.state.members) > 1:
+        await etcd_health.compare_hashes(ctx)
+    ctx.applications.take_baseline()
+    await wait_for_applications(ctx)
+    ctx.record(StateObserved(when="before", state=ctx.state, **ctx.stamp()))
+    return note + await take_baseline(ctx)
+
+
+@performs(CheckRollbackReadiness)
+async def check_rollback_readiness(action: CheckRollbackReadiness, ctx: Context) -> str:
+    """Check the objects again, because the rollback of the nodes can take hours."""
+    if action.rehearse:
+        ctx.waiting("rehearsing the old API server on an etcd snapshot, which takes a few minutes.")
+    state = ctx.exclusion().apply(await ctx.observe())
+    found, gap = await ctx.ports.rollback_findings(state, ctx.plan, rehearse=action.rehearse)
+    if blockers := [each for each in found if each.is_blocking and not ctx.accepts(each)]:
+        details = "\n".join(f"  - {message}" for message in format_blockers(blockers))
+        raise StepFailed(f"the cluster is no longer ready for the rollback:\n{details}")
+    notes = [each.sentence() for each in found if not each.is_blocking]
+    notes += [f"Not checked: rehearsal of the rollback ({gap})"] if gap else []
+    return " ".join(notes) or "no new findings"
+
+
+def clock_blockers(plan: Plan, view: RunState, state: ClusterState, config: Config) -> list[str]:
+    """Return the errors about the hosts' clocks that would fail the preflight checks, or [] if the
+    run has no pending preflight step.
+
+    This runs before the Lease is acquired, so that a run that cannot start does not take over from
+    another pawl process.
+    """
+    pending = (isinstance(s.action, Preflight) and not view.step(s.id).done for s in plan.steps)
+    if view.aborted or not any(pending):
+        return []
+    state = dead_workers.exclusion(plan, view, state, config.policy).apply(state)
+    facts = checks.Facts(state=state, target=plan.target, config=config)
+    return [f.sentence() for f in _unwaived_blockers(plan, hosts.clocks(facts))]
+
+
+def _unwaived_blockers(plan: Plan, findings: Iterable[Finding]) -> list[Finding]:
+    """Return the preflight findings that block the upgrade and for which the plan has no waiver."""
+    return [
+        f
+        for f in findings
+        if f.severity is Severity.BLOCKER and not plan.accepts(f.code, f.subject, f.uid)
+    ]
+
+
+async def _run_preflight_checks(ctx: Context) -> tuple[list[str], bool, str]:
+    """Observe the cluster and run the preflight checks once, without retrying.
+
+    Returns:
+        The reasons that block the run, whether all of them may resolve on their own, and the step's
+            note for the case that there are none.
+    """
+    await ctx.observe_all()
+    excluded, config = ctx.exclusion(), ctx.ports.config
+    state = excluded.apply(ctx.state)
+    unread = [u for u in state.unread if not interrupted.explained(u, state, ctx.plan.target)]
+    if unread:
+        details = describe_unread(unread)
+        raise Temporary(f"cannot start, because some sources could not be read: {details}", 5.0)
+    moves = await _forecast(ctx, state)
+    findings = checks.run(
+        checks.Facts(
+            state=state, target=ctx.plan.target, config=config, moves=moves, excluded=excluded
+        )
+    )
+    blockers = _unwaived_blockers(ctx.plan, findings)
+    expired = waivers.expiry_errors(ctx.plan.waivers, iso_date(ctx.ports.clock.now()))
+    is_recoverable = not expired and {f.code for f in blockers} <= RECOVERABLE_CODES
+    reasons = [f.sentence() for f in root_causes(blockers, state)]
+    reasons += [
+        f"{x.workload} now needs a temporary change ({x.kind}) that the plan does not include. "
+        "Create a new plan."
+        for x in (unplanned_changes(ctx.plan.temporary_changes, moves) if moves else ())
+    ]
+    reasons += expired
+    warnings = sum(f.severity is Severity.WARNING for f in findings)
+    note = f"preflight checks passed; {counted(warnings, 'warning')}."
+    return reasons, is_recoverable, note
+
+
+async def _forecast(ctx: Context, state: ClusterState) -> DrainForecast | None:
+    """Predict how the planned node drains will affect the current workloads. Returns None if the
+    workloads cannot be read."""
+    try:
+        facts = await ctx.workloads()
+    except (Unreachable, Temporary):
+        return None
+    patience = ctx.timeouts.eviction
+    return forecast_drains(
+        facts, state, ctx.plan.target, pace=ctx.plan.pace, eviction_timeout=patience
+    )
