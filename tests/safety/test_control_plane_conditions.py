@@ -14,7 +14,6 @@ from pawl.core.engine.context import Context
 from pawl.core.model.actions import RepairComponent
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.plan import REPAIR_PREFIX
 from pawl.core.steps import control_plane_checks as checks
 from pawl.core.steps.control_plane_checks import API_SERVER as API
 from pawl.simulator.cluster import SimCluster
@@ -197,8 +196,8 @@ async def test_size_of_etcd_comes_from_its_members_or_their_disks(unknown: dict[
 async def test_repair_accepts_the_load_balancer_as_evidence(is_repair: bool, expected: str) -> None:
     action = RepairComponent(host=HOST, component=API, source="1.36.1", target="1.36.0")
     async with step_context(stacked(3)) as ctx:
-        ctx.step = replace(ctx.step, id=f"{REPAIR_PREFIX}a")
-        perform_as(ctx, action, is_last=is_repair)
+        ctx.plan = replace(ctx.plan, kind="repair" if is_repair else "upgrade")
+        perform_as(ctx, action)
         silent = unready(1, 2, 3, version=None)(ctx.state)
         show(ctx, silent)
         assert await check(ctx, API) == "unknown"
@@ -209,7 +208,7 @@ async def test_repair_accepts_the_load_balancer_as_evidence(is_repair: bool, exp
 @virtual
 async def test_repair_needs_evidence_for_each_component_that_it_stops() -> None:
     async with step_context(stacked(3)) as ctx:
-        ctx.step = replace(ctx.step, id=f"{REPAIR_PREFIX}a")
+        ctx.plan = replace(ctx.plan, kind="repair")
         action = RepairComponent(host=HOST, component=API, source="1.36.1", target="1.36.0")
         perform_as(ctx, action, is_last=True)
         show(ctx, edited(ctx.state, unready(2), api(state="failed"), unhealthy(3)))

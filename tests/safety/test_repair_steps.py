@@ -17,7 +17,7 @@ from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts import edits, flags
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.facts.groups import GroupProblem, GroupRole, Machine
-from pawl.core.model.plan import REPAIR_PREFIX, Origin, Target
+from pawl.core.model.plan import Origin, Target
 from pawl.core.model.settings.groups import TerraformGroupConfig
 from pawl.core.rules.down_components import API_SERVER as API
 from pawl.core.steps.groups.outage_repair import repair_machine
@@ -121,7 +121,7 @@ async def test_etcd_member_that_completes_the_quorum_must_become_healthy() -> No
     cluster = small(etcd_version="3.6.14")
     action = RepairComponent(host="etcd-2", component="etcd", source="3.6.14", target="3.6.14")
     async with step_context(cluster) as ctx:
-        ctx.step = replace(ctx.step, id=f"{REPAIR_PREFIX}etcd")
+        ctx.plan = replace(ctx.plan, kind="repair")
         perform_as(ctx, action, is_last=True)
         cluster.world.crashing.add(("etcd@etcd-3", "3.6.14"))
         for name in ("etcd-2", "etcd-3"):

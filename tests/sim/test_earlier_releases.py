@@ -48,6 +48,7 @@ async def test_saved_journal_loses_only_the_kinds_that_no_longer_exist(
         plan, events = journal.plan(stored["digest"], past=True), journal.events(run)
 
     assert digest_of(plan) == stored["digest"]
+    assert plan.kind == "upgrade"
     assert (plan.source.releases["kubernetes"], plan.target.kubernetes) == (OLD, NEW)
     assert len(plan.binaries) == len(stored["binaries"])
     known = [step["id"] for step in stored["steps"] if step["action"]["kind"] in KINDS]
@@ -95,6 +96,17 @@ async def test_unfinished_run_is_aborted_and_planned_again_as_advised() -> None:
     assert await drill.pawl("run") == 0
     assert_in_service(drill, NEW)
     assert drill.world.kubeadm_config == NEW
+
+
+@virtual
+async def test_unfinished_run_of_the_format_without_a_kind_is_resumed() -> None:
+    drill, run = load_run("0.5.0", "unfinished")
+    with closing(SqliteJournal(drill.workstation() / "state/journal.db")) as journal:
+        plan = journal.plan(*journal.plans())
+    approvals = " ".join(step.approval for step in plan.steps)
+    assert await drill.pawl(f"approve {plan.digest} {approvals}") == 0
+    assert await drill.pawl(f"run {run}") == 0
+    assert_in_service(drill, NEW)
 
 
 @virtual

@@ -81,7 +81,8 @@ FORGERIES: dict[str, Callable[[Plan], Plan]] = {
     "no approvals": lambda p: edit_steps(p, object, lambda s: replace(s, approval="")),
     "all at once": lambda p: edit_steps(p, UpgradeEtcdMember, lambda s: replace(s, after=())),
     "repeated step": lambda p: replace(p, steps=(*p.steps, p.steps[1])),
-    "posing as a rollback": lambda p: replace(p, steps=(replace(p.steps[1], id="rollback/x"),)),
+    "posing as a rollback": lambda p: replace(p, kind="rollback"),
+    "posing as a repair": lambda p: replace(p, kind="repair"),
     "new checksums": lambda p: other_checksums(p, released=True),
     "old checksums": lambda p: other_checksums(p, released=False),
     "additional checksums": lambda p: replace(

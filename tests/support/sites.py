@@ -32,7 +32,7 @@ from pawl.core.model.events import (
     StepStarted,
     Waiting,
 )
-from pawl.core.model.plan import SCHEMA, Plan, Target, digest_of
+from pawl.core.model.plan import Plan, Target, digest_of
 from pawl.core.model.probe_records import Request, Started
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.planning.planner import plan as make_plan
@@ -83,7 +83,7 @@ class Site:
 
     def with_old_plan_schema(self) -> Site:
         """Give the plan an older schema version that this version of pawl cannot read."""
-        plan = replace(self.plan, schema=SCHEMA - 1)
+        plan = replace(self.plan, schema=22)
         self.plan = replace(plan, digest=digest_of(plan))
         return self
 

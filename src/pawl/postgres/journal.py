@@ -14,7 +14,7 @@ import msgspec
 
 from pawl.core.adapters.store import entries
 from pawl.core.model.events import AnyEvent, E, of_type
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import Plan, stored_form
 from pawl.core.model.redaction import redact_messages
 from pawl.core.ports.journal import PREPARATION
 from pawl.postgres.database import Database, advisory_lock_key
@@ -101,7 +101,7 @@ class PostgresJournal:
             "ON CONFLICT DO NOTHING",
             self._cluster,
             plan.digest,
-            msgspec.json.encode(plan).decode(),
+            msgspec.json.encode(stored_form(plan)).decode(),
         )
 
     def plan(self, digest: str, *, past: bool = False) -> Plan:

@@ -238,6 +238,7 @@ def cluster_page(tracked: DashboardCluster, permissions: Permissions, *, launche
         else "",
         "version": tracked.kubernetes_version(),
         "phases": progress.phases(planned, state) if planned else (),
+        "plan": planned,
         "running": running[:MAX_NODE_TILES],
         "more_running": len(running[MAX_NODE_TILES:]),
         "upcoming": upcoming[:UPCOMING_STEPS],

@@ -230,7 +230,8 @@ async def test_run_notification_is_sent_once_by_the_runner_or_the_web_ui(
     await notify_from_runner()
     await notify_from_web_ui()
     verify_step = replace(site.plan.steps[-1], id="rollback/verify", after=())
-    digest, rollback = site.plan.digest, replace(site.plan, steps=(verify_step,)).with_digest()
+    digest = site.plan.digest
+    rollback = replace(site.plan, kind="rollback", steps=(verify_step,)).with_digest()
     site.plan, site.run = rollback, "run-back"
     site.with_completed_run()
     await notify_from_runner()

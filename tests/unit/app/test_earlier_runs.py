@@ -91,8 +91,7 @@ async def test_aborted_upgrade_is_not_repeated_until_it_is_accepted(session: Ses
 async def test_rolled_back_upgrade_is_not_repeated_until_it_is_accepted(session: Session) -> None:
     record_run(session, "a")
     fail_check(session, "a")
-    step = replace(healthy_cluster_plan().steps[0], id="rollback/preflight")
-    record_run(session, "b", steps=(step,), origin=Origin(run="a"))
+    record_run(session, "b", kind="rollback", origin=Origin(run="a"))
     with pytest.raises(Refused, match="pawl approve b "):
         require_not_canceled(session.journal, GOAL)
     accept_run(session, "b")

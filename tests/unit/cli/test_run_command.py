@@ -274,7 +274,7 @@ def test_no_approval_is_recorded_if_any_name_is_invalid(workspace: Workspace) ->
 
 def _rollback_plan(plan: Plan) -> Plan:
     step = Step(id="rollback/verify", phase="verify", action=plan.steps[-1].action)
-    return replace(plan, steps=(step,)).with_digest()
+    return replace(plan, kind="rollback", steps=(step,)).with_digest()
 
 
 def test_snapshot_restore_is_described_and_needs_its_own_consent(

@@ -89,7 +89,7 @@ def test_live_view_fits_the_terminal_when_many_steps_are_active() -> None:
         view.event(StepStarted(at=5.0, run="r", step=step.id, attempt=1))
     view.event(StepDone(at=6.0, run="r", step="nodes/1.37.0/upgrade/worker-3"))
     *active, more, progress_bar = live_lines(view)
-    assert titles(active) == [s.title for s in PLAN.steps[:10]]
+    assert titles(active) == [PLAN.title_of(s.id) for s in PLAN.steps[:10]]
     assert more.strip() == "and 20 more in progress"
     assert "1/3 nodes" in progress_bar
     assert "Preflight: " in progress_bar

@@ -143,7 +143,7 @@ def _progress_message(plan: Plan, view: RunState) -> str:
         return view.waiting
     steps = [plan.step(s) for s in view.running if any(s == known.id for known in plan.steps)]
     if len(steps) > MAX_STEPS:
-        return f"{counted(len(steps), 'step', 'are')} running, including {steps[0].title}."
-    return (
-        " ".join(f"{s.title}: {s.why or STARTING}" for s in steps) or "Reading the cluster state."
-    )
+        first = plan.title_of(steps[0].id)
+        return f"{counted(len(steps), 'step', 'are')} running, including {first}."
+    lines = (f"{plan.title_of(s.id)}: {s.why or STARTING}" for s in steps)
+    return " ".join(lines) or "Reading the cluster state."

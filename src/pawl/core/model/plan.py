@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import shlex
 from contextlib import suppress
-from typing import Annotated, Literal
+from typing import Annotated, Literal, TypeVar
 
 import msgspec
 
@@ -47,11 +47,15 @@ API_CLIENTS: dict[ApiClients, str] = {
 }
 """The clients that an API server restart affects behind a proxy without a readiness check, keyed by
 the probe that represents them."""
-SCHEMA = 23
+SCHEMA = 24
 """The version of the plan format. Raise it if another version of pawl could misinterpret a step, or
 an event that affects the state of a run."""
+SCHEMA_WITHOUT_KIND = 23
+"""The last format without `Plan.kind`. It differs in nothing else, so its plans still run."""
+PlanKind = Literal["upgrade", "rollback", "repair", "rollback-repair"]
+"""What a plan does. An "upgrade" includes maintenance. A "repair" starts components that are down
+on the patch release of an upgrade, and a "rollback-repair" on the versions of a rollback."""
 PawlVersion = Annotated[str, msgspec.Meta(pattern=r"\A[0-9A-Za-z.+]{0,64}\Z")]
-REPAIR_PREFIX = "repair/"
 KEEP = "keep"
 """The keyword that an operator passes instead of an etcd version to leave etcd unchanged."""
 
@@ -110,13 +114,6 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     def approval_label(self) -> str:
         """Return "Finalization" or "Point of no return" for such a step, or an empty string."""
         return self.action.label if isinstance(self.action, Finalization) else ""
-
-    @property
-    def title(self) -> str:
-        """Return the step's name in progress output. Unlike the ID, it is not unique."""
-        change = "rollback" if self.id.startswith("rollback/") else "upgrade"
-        template = STEP_TITLES.get(self.action.kind, "{id}")
-        return template.format(self.action, change=change, id=self.id)
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
@@ -298,6 +295,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     schema: int = SCHEMA
     pawl_version: PawlVersion = __version__
     """The version of pawl that made the plan."""
+    kind: PlanKind = "upgrade"
     cluster: str
     target: Target
     source: Source
@@ -355,9 +353,13 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         return found
 
     def title_of(self, step_id: str) -> str:
-        """Return a step's title, or its ID if the plan has no such step."""
+        """Return a step's name in progress output, or its ID if the plan has no such step. Unlike
+        the ID, the name is not unique."""
         step: Step | None = indexed(self, "steps").find("id", step_id)
-        return step.title if step else step_id
+        if step is None or step.action.kind not in STEP_TITLES:
+            return step_id
+        change = "rollback" if self.is_rollback else "upgrade"
+        return STEP_TITLES[step.action.kind].format(step.action, change=change)
 
     def with_title(self, step_id: str, message: str) -> str:
         """Replace the step's ID at the start of a message with its title."""
@@ -379,13 +381,12 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     def is_rollback(self) -> bool:
         """Return whether this is a rollback plan. Metric checks and other verification checks never
         block a rollback."""
-        return bool(self.steps) and self.steps[0].id.startswith("rollback/")
+        return self.kind in ("rollback", "rollback-repair")
 
     @property
     def is_repair(self) -> bool:
         """Return whether the plan runs while the control plane is down (`planning.repair`)."""
-        last = self.steps[-1].id if self.steps else ""
-        return last.removeprefix("rollback/").startswith(REPAIR_PREFIX)
+        return self.kind in ("repair", "rollback-repair")
 
     @property
     def replaces_without_api(self) -> bool:
@@ -430,11 +431,19 @@ class ForeignPlan(Plan, frozen=True, kw_only=True):
         )
 
 
+AnyPlan = TypeVar("AnyPlan", bound=Plan)
+_KIND_PREFIXES = (
+    ("rollback/repair/", "rollback-repair"),
+    ("rollback/", "rollback"),
+    ("repair/", "repair"),
+)
+
+
 def digest_of(plan: Plan) -> str:
     """Return the SHA-256 (hex) of the plan's canonical JSON without its digest."""
     if isinstance(plan, ForeignPlan):  # Encoding it again would not reproduce the stored JSON.
         return plan.digest
-    return _checksum(msgspec.structs.replace(plan, digest=""))
+    return _checksum(msgspec.structs.replace(stored_form(plan), digest=""))
 
 
 def _checksum(content: object) -> str:
@@ -442,7 +451,14 @@ def _checksum(content: object) -> str:
 
 
 def encode(plan: Plan) -> bytes:
-    return msgspec.json.format(msgspec.json.encode(plan, order="sorted"), indent=2) + b"\n"
+    return msgspec.json.format(msgspec.json.encode(stored_form(plan), order="sorted")) + b"\n"
+
+
+def stored_form(plan: Plan) -> Plan:
+    """Return the plan to encode, which has only the fields of its schema."""
+    if plan.schema > SCHEMA_WITHOUT_KIND:
+        return plan
+    return msgspec.structs.replace(plan, kind=msgspec.UNSET)
 
 
 def decode(data: bytes, *, allow_other_schema: bool = False) -> Plan:
@@ -458,8 +474,8 @@ def decode(data: bytes, *, allow_other_schema: bool = False) -> Plan:
     """
     problem = None
     try:
-        plan = decode_json(data, Plan)
-        if plan.schema == SCHEMA and plan.digest == digest_of(plan):
+        plan = _with_kind(decode_json(data, Plan))
+        if plan.schema in (SCHEMA_WITHOUT_KIND, SCHEMA) and plan.digest == digest_of(plan):
             return plan
     except msgspec.DecodeError as error:  # ValidationError carries the path
         problem = f"not a plan that this version of pawl can run: {error}"
@@ -472,6 +488,15 @@ def decode(data: bytes, *, allow_other_schema: bool = False) -> Plan:
     raise ValueError(problem if problem and foreign.schema == SCHEMA else foreign.refusal())
 
 
+def _with_kind(plan: AnyPlan) -> AnyPlan:
+    """Derive the kind of a plan whose format records it only in the IDs of its steps."""
+    if plan.schema > SCHEMA_WITHOUT_KIND:
+        return plan
+    last = plan.steps[-1].id if plan.steps else ""
+    kind = next((kind for prefix, kind in _KIND_PREFIXES if last.startswith(prefix)), "upgrade")
+    return msgspec.structs.replace(plan, kind=kind)
+
+
 def _decode_foreign(data: bytes) -> ForeignPlan:
     """Verify a plan's digest over its stored JSON, and decode the parts that this version knows."""
     stored = decode_json(data, dict[str, object])
@@ -481,7 +506,7 @@ def _decode_foreign(data: bytes) -> ForeignPlan:
             f"the plan was changed after it was made: its recorded digest is {recorded[:12]}, "
             f"but the digest of its content is {actual[:12]}"
         )
-    plan: ForeignPlan = convert_known(stored, ForeignPlan)
+    plan: ForeignPlan = _with_kind(convert_known(stored, ForeignPlan))
     # A step that depended on an omitted step now depends on the step before it.
     steps: dict[str, Step] = {}
     for step in plan.steps:

@@ -74,6 +74,7 @@ def _comparable(plan: Plan) -> Plan:
         cluster="",  # compared with pawl.yaml before a run
         target=replace(plan.target, etcd_choice=UNSET),  # only the resulting version matters
         source=source,
+        schema=0,  # every format that pawl can run has the same meaning
         pawl_version="",
         data_version=0,  # other data matters only if it leads to other steps or checksums
         findings=(),

@@ -286,6 +286,7 @@ def plan_rollback(
     sealed = _assemble(draft, state, tuple(map(as_rollback_step, draft.steps)))
     sealed = msgspec.structs.replace(
         sealed,
+        kind="rollback",
         origin=msgspec.structs.replace(origin, from_minor=str(from_minor)),
         findings=with_downtime(caveats.warnings(draft, state, origin), sealed.downtime),
         skipped_checks=tuple(
@@ -337,7 +338,9 @@ def plan_repair(
         origin = msgspec.structs.replace(origin, from_minor=from_minor)
     steps = tuple(map(as_rollback_step, draft.steps) if origin else draft.steps)
     findings = (*repair.warnings(state, actions), *unfinished_replacements(state, ()))
-    plan = msgspec.structs.replace(_assemble(draft, state, steps), origin=origin, findings=findings)
+    plan = _assemble(draft, state, steps)
+    kind = "rollback-repair" if origin else "repair"
+    plan = msgspec.structs.replace(plan, kind=kind, origin=origin, findings=findings)
     return _seal(plan, state, config)
 
 

@@ -25,7 +25,7 @@ from pawl.core.model.facts import flags, machines, stacked
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.findings import Finding, Subject, finding
-from pawl.core.model.plan import REPAIR_PREFIX, Phase, Plan, Target
+from pawl.core.model.plan import Phase, Plan, Target
 from pawl.core.model.upgrade_record import PreviousVersions
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.planning import groups
@@ -149,7 +149,7 @@ def add_kubelet_repairs(draft: Draft, repairs: Sequence[UpgradeNode]) -> None:
         host = action.on(draft.state)
         add_staging(draft, StageBinaries(host=host, component="kubelet", version=action.target))
         why = f"Starts kubelet {action.target} without a drain, so that the static pods can start."
-        draft.add(f"{REPAIR_PREFIX}kubelet/{host}", action, phase="control-plane", why=why)
+        draft.add(f"repair/kubelet/{host}", action, phase="control-plane", why=why)
 
 
 def add_machine_repairs(draft: Draft) -> None:
@@ -190,7 +190,7 @@ def add_machine_repairs(draft: Draft) -> None:
         groups.publish(draft, group, version, source=source)
         for machine in broken if has_api else _needed_for_api(state, group, broken):
             draft.add(
-                f"{REPAIR_PREFIX}{group.name}/{machine.name}",
+                f"repair/{group.name}/{machine.name}",
                 groups.replacement(draft, group, machine.name, version)
                 if has_api
                 else _repair_without_api(draft, group, machine, version),
@@ -291,12 +291,12 @@ def add_repairs(draft: Draft, repairs: Sequence[RepairComponent]) -> None:
         if action.source != action.target:
             add_staging(draft, StageBinaries(host=host, component=name, version=action.target))
         why = f"Starts {name} {action.target} over SSH, unless it has recovered."
-        draft.add(f"{REPAIR_PREFIX}{name}/{host}", action, phase=_phase(name), why=why)
+        draft.add(f"repair/{name}/{host}", action, phase=_phase(name), why=why)
 
 
 def add_staging(draft: Draft, action: StageBinaries) -> None:
     """Add a staging step that runs while the control plane is down."""
-    step = f"{REPAIR_PREFIX}stage/{action.component}/{action.host}"
+    step = f"repair/stage/{action.component}/{action.host}"
     why = "Stages the binary, and checks that it accepts the current flags."
     draft.add(step, action, phase=_phase(action.component), why=why, keep=True)
 

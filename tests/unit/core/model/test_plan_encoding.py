@@ -114,6 +114,33 @@ def test_field_that_was_added_without_a_new_schema_is_not_reported_as_tampering(
         decode(signed(raw))
 
 
+@pytest.mark.parametrize("schema", [22, 23])
+@pytest.mark.parametrize(
+    ("prefix", "kind"),
+    [
+        ("", "upgrade"),
+        ("rollback/", "rollback"),
+        ("repair/", "repair"),
+        ("rollback/repair/", "rollback-repair"),
+    ],
+)
+def test_kind_of_an_earlier_format_is_derived(schema, prefix, kind) -> None:
+    raw = json.loads(encode(PLAN)) | {"schema": schema}
+    del raw["kind"]
+    for step in raw["steps"]:
+        step |= {"id": prefix + step["id"], "after": [prefix + name for name in step["after"]]}
+
+    found = decode(signed(raw), allow_other_schema=schema == 22)
+
+    assert (found.kind, len(found.steps)) == (kind, len(PLAN.steps))
+    assert json.loads(encode(found)) == json.loads(signed(raw))
+
+
+def test_kind_that_was_added_to_an_earlier_format_has_no_effect() -> None:
+    raw = json.loads(encode(replace(PLAN, schema=23).with_digest())) | {"kind": "rollback"}
+    assert decode(json.dumps(raw).encode()).kind == "upgrade"
+
+
 def test_another_schema_does_not_bypass_the_digest() -> None:
     with pytest.raises(ValueError, match="changed after it was made"):
         decode(tampered(lambda raw: raw.update(schema=1)), allow_other_schema=True)

@@ -25,7 +25,7 @@ from pawl.core.adapters.store import entries
 from pawl.core.adapters.store.entries import JOURNAL_FAILURE_ADVICE, validate_digest
 from pawl.core.model.errors import JournalLost, PawlError
 from pawl.core.model.events import AnyEvent, E, of_type
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import Plan, stored_form
 from pawl.core.model.redaction import redact_messages
 from pawl.core.ports.journal import PREPARATION
 
@@ -142,7 +142,7 @@ class SqliteJournal:
             self._check_same_file()
             self._db.execute(
                 "INSERT OR IGNORE INTO plans (digest, body) VALUES (?, ?)",
-                (plan.digest, msgspec.json.encode(plan).decode()),
+                (plan.digest, msgspec.json.encode(stored_form(plan)).decode()),
             )
 
     def plan(self, digest: str, *, past: bool = False) -> Plan:
