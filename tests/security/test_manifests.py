@@ -16,8 +16,8 @@ from hypothesis import strategies as st
 from pawl.check.adapters.manifests.linting import Linter
 from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.core.adapters import yaml_file
-from pawl.core.adapters.documents.trees import Unparsable
-from pawl.core.adapters.documents.values import documents
+from pawl.core.documents.trees import Unparsable
+from pawl.core.documents.values import documents
 from pawl.core.drain.planning.output import document
 from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.scenario import replace_all

@@ -15,8 +15,8 @@ import msgspec
 from msgspec.structs import replace
 
 from pawl.app.planning import workloads as app
-from pawl.core.adapters.documents.trees import Unparsable
-from pawl.core.adapters.documents.values import documents
+from pawl.core.documents.trees import Unparsable
+from pawl.core.documents.values import documents
 from pawl.core.drain.inventory.node_filters import DAEMON_TOLERATIONS, node_mismatch
 from pawl.core.formats.workloads.collector import KIND_SCHEMAS, WorkloadCollector
 from pawl.core.model.integers import parse_int

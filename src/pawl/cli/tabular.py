@@ -32,10 +32,10 @@ def document(value: object, output: Literal["json", "yaml"]) -> str:
     """Return a value as one JSON or YAML document that ends with a newline."""
     if output == "json":
         return msgspec.json.format(msgspec.json.encode(value), indent=2).decode() + "\n"
-    import yaml
+    from pawl.core.documents.writing import dump
 
     plain = msgspec.to_builtins(value)
-    return yaml.safe_dump(plain, sort_keys=False, allow_unicode=True)
+    return dump(plain, allow_unicode=True)
 
 
 def cell(value: object) -> str:

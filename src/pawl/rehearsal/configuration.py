@@ -12,8 +12,8 @@ from typing import Any
 
 import msgspec
 
-from pawl.core.adapters.documents.trees import Unparsable
-from pawl.core.adapters.documents.values import documents
+from pawl.core.documents.trees import Unparsable
+from pawl.core.documents.values import first_mapping
 from pawl.core.formats.host_config.documents import FILES
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.flags import parse_bool
@@ -217,7 +217,7 @@ def _adapt_file(
 
 def _parse(data: bytes) -> Json:
     try:
-        return next((each for _, each in documents(data) if isinstance(each, dict)), {})
+        return first_mapping(data)
     except Unparsable:
         return {}
 

@@ -14,8 +14,8 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from pawl.core.adapters.documents.values import documents
 from pawl.core.adapters.hosts.flag_validator import grouping_key, probe_input_for
+from pawl.core.documents.values import documents
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import flags

@@ -1,4 +1,4 @@
-"""Read YAML and JSON files.
+"""Read pawl's own YAML and JSON files, and Ansible's. `pawl.core.documents` reads Kubernetes YAML.
 
 pawl's own formats are read strictly: one document, no duplicate keys, and numbers as in YAML 1.2
 (`0600` is 600, `1:30` is a string). A date such as 2027-01-31 is a string, quoted or not.
@@ -14,6 +14,7 @@ from typing import Any
 
 import yaml
 
+from pawl.core.documents.trees import Loader, check_nesting_depth, describe_encoding_error
 from pawl.core.formats.encrypted import encryption_notice
 from pawl.core.model.errors import ConfigError
 
@@ -31,8 +32,6 @@ with an exponent needs a decimal point, because `12e45` may be an abbreviated di
 VAULTED = "<encrypted with Ansible Vault>"
 """The placeholder that replaces a value encrypted with Ansible Vault (`!vault`) when YAML is
 loaded."""
-MAX_DEPTH = 200
-"""Maximum nesting depth of a YAML document. A pod manifest has about ten levels."""
 
 
 @contextmanager
@@ -70,28 +69,6 @@ def read(path: Path, *, ansible: bool = False) -> Any:
         raise ConfigError(str(path), [f"is not YAML: {_describe_error(error)}"]) from error
 
 
-def check_nesting_depth(text: str | bytes) -> None:
-    """Raise `yaml.YAMLError` if a YAML document is nested deeper than `MAX_DEPTH`.
-
-    PyYAML's C parser recurses for each level, so deep nesting causes a segmentation fault.
-    """
-    depth = 0
-    for event in yaml.parse(text, Loader=_Loader):
-        depth += isinstance(event, yaml.CollectionStartEvent)
-        depth -= isinstance(event, yaml.CollectionEndEvent)
-        if depth > MAX_DEPTH:
-            raise yaml.YAMLError("nested too deeply")
-
-
-def describe_encoding_error(error: yaml.reader.ReaderError) -> str:
-    """Return an error message for a YAML file that is not valid text."""
-    if "UTF-8" in error.reason:
-        return f"not UTF-8: {error.reason}"
-    if error.character == 0:
-        return "it contains null bytes and may be UTF-16 without a byte order mark"
-    return str(error).splitlines()[0]
-
-
 def _describe_error(error: yaml.YAMLError | RecursionError) -> str:
     match error:
         case yaml.MarkedYAMLError():
@@ -106,7 +83,7 @@ def _describe_error(error: yaml.YAMLError | RecursionError) -> str:
             return str(error)
 
 
-class _BaseLoader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
+class _BaseLoader(Loader):  # type: ignore[misc,valid-type]
     """A YAML loader that raises only `yaml.YAMLError` for invalid input."""
 
     def construct_object(self, node: Any, deep: bool = False) -> Any:

@@ -7,8 +7,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-import yaml
-
+from pawl.core.documents.trees import Unparsable
+from pawl.core.documents.values import documents
+from pawl.core.documents.writing import dump
 from pawl.core.model.errors import ConfigError
 
 TOKEN_SOURCE = "pawl-token-source"
@@ -36,10 +37,11 @@ def kubeconfig_files(given: Path | None) -> list[Path]:
 def read_document(path: Path) -> dict[str, Any]:
     """Parse a kubeconfig file, which may be empty. Raise `ConfigError` if it is unreadable."""
     try:
-        document = yaml.load(path.read_bytes(), getattr(yaml, "CSafeLoader", yaml.SafeLoader)) or {}
+        found = documents(path.read_bytes(), keep_nulls=True)
+        document: object = next((each for _, each in found), {})
     except OSError as error:
         raise kubeconfig_error(path, error) from error
-    except (yaml.YAMLError, ValueError) as error:
+    except Unparsable as error:
         raise ConfigError(str(path), [_INVALID]) from error
     if not isinstance(document, dict):
         raise ConfigError(str(path), [_INVALID])
@@ -62,18 +64,18 @@ def merge_context(files: Sequence[Path], name: str = "") -> dict[str, Any]:
     Raises:
         ConfigError: A file is unusable, or the context is missing or incomplete.
     """
-    documents = {file: read_document(file) for file in files}
+    loaded = {file: read_document(file) for file in files}
     where = os.pathsep.join(map(str, files))
 
     def find(kind: str, name: str) -> dict[str, Any]:
-        for file, document in documents.items():
+        for file, document in loaded.items():
             if any(entry["name"] == name for entry in document.get(f"{kind}s") or ()):
                 return _with_absolute_paths(entry_of(document, kind, name), file.absolute())
         raise kubeconfig_error(where, f"it has no {kind} {name!r}")
 
-    if not any(document.get("contexts") for document in documents.values()):
+    if not any(document.get("contexts") for document in loaded.values()):
         raise ConfigError(where, [_INVALID])
-    name = name or next(filter(None, (d.get("current-context") for d in documents.values())), "")
+    name = name or next(filter(None, (d.get("current-context") for d in loaded.values())), "")
     if not name:
         raise kubeconfig_error(where, "it has no current context")
     try:
@@ -93,7 +95,7 @@ def merge_context(files: Sequence[Path], name: str = "") -> dict[str, Any]:
 
 def extract_context(files: Sequence[Path], name: str = "") -> bytes:
     """Return the result of `merge_context` as the content of a kubeconfig file."""
-    return yaml.safe_dump(merge_context(files, name), sort_keys=False).encode()
+    return dump(merge_context(files, name)).encode()
 
 
 def _with_absolute_paths(entry: dict[str, Any], file: Path) -> dict[str, Any]:

@@ -15,8 +15,8 @@ from typing import Any
 from urllib.parse import quote_plus
 
 import httpx2
-import yaml
 
+from pawl.core.documents.writing import dump
 from pawl.core.kubeconfig.credential import Credential, CredentialsUnavailable
 from pawl.core.kubeconfig.files import TOKEN_SOURCE, entry_of, read_document
 from pawl.core.kubeconfig.proxies import environment_proxy
@@ -128,7 +128,7 @@ def _save(path: Path, user: str, tokens: dict[str, str]) -> None:
     ) as file:
         if os.geteuid() == 0:  # keep the owner under sudo
             os.fchown(file.fileno(), path.stat().st_uid, path.stat().st_gid)
-        yaml.safe_dump(document, file, sort_keys=False)
+        file.write(dump(document))
         file.flush()
         os.fsync(file.fileno())
     os.replace(file.name, path)

@@ -13,8 +13,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
-import yaml
-
+from pawl.core.documents.writing import dump
 from pawl.core.kubeconfig.context import Context, parse_context
 from pawl.core.kubeconfig.files import merge_context
 from pawl.core.kubeconfig.private_files import private_directory
@@ -79,7 +78,7 @@ class PinnedKubeconfig:
         with tempfile.NamedTemporaryFile(
             "w", dir=path.parent, delete=False, encoding="utf-8"
         ) as file:
-            yaml.safe_dump(document, file, sort_keys=False)
+            file.write(dump(document))
         os.replace(file.name, path)
         return str(path)
 

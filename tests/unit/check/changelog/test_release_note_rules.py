@@ -11,7 +11,7 @@ from pawl.check.changelog.applicability import evaluate_note, evaluate_notes
 from pawl.check.changelog.decisions import RULES, decide
 from pawl.check.changelog.facts import ApiFacts, Facts
 from pawl.check.changelog.shipped import urgent
-from pawl.core.adapters.documents.trees import from_yaml
+from pawl.core.documents.trees import from_yaml
 from pawl.core.formats.host_config.documents import api_references
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.cluster import Unread

@@ -18,7 +18,7 @@ from pawl.check.lint.finding import RULES, LintFinding, Report
 from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.lint.owners import parse
 from pawl.cli.check.lint import lint as command
-from pawl.core.adapters.documents.trees import Unparsable, from_yaml
+from pawl.core.documents.trees import Unparsable, from_yaml
 from pawl.core.formats.yaml_header import peek, split
 from pawl.core.formats.yaml_node import Node
 from pawl.core.model.errors import ConfigError

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.core.adapters.documents.trees import from_yaml
+from pawl.core.documents.trees import from_yaml
 from pawl.core.formats.host_config.documents import document, referenced_files, secret_document
 from pawl.core.formats.host_config.static_pod import components, to_host_path
 from pawl.core.formats.host_config.units import Unit, component_of, flags_of, merged

@@ -6,7 +6,7 @@ import functools
 import os
 import re
 
-from pawl.core.adapters.documents.trees import Unparsable, from_yaml
+from pawl.core.documents.trees import Unparsable, from_yaml
 from pawl.core.formats.yaml_node import nodes_at
 
 NAMES = ("kustomization.yaml", "kustomization.yml", "Kustomization")

@@ -25,8 +25,8 @@ from typing import Any
 
 from pawl.check.adapters.manifests.charts import PACKAGE_SUFFIX, is_library
 from pawl.core.adapters.call_log import run_logged
-from pawl.core.adapters.documents.trees import Unparsable
-from pawl.core.adapters.documents.values import documents
+from pawl.core.documents.trees import Unparsable
+from pawl.core.documents.values import first_mapping
 from pawl.core.formats.yaml_header import split
 from pawl.core.model.environment import without_sudo_password
 
@@ -203,10 +203,9 @@ def _unpack(package: str, directory: Path) -> Path:
 
 def _load_mapping(file: Path) -> dict[str, Any]:
     try:
-        found = next((value for _, value in documents(file.read_bytes())), None)
+        return first_mapping(file.read_bytes())
     except Unparsable as error:
         raise RenderError(f"{file.name} is not valid YAML: {error}") from error
-    return found if isinstance(found, dict) else {}
 
 
 def _release_name(chart: str) -> str:

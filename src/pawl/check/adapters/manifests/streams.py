@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from pawl.check.adapters.manifests.files import ManifestFinder
 from pawl.check.lint.manifest_checker import flatten_list
-from pawl.core.adapters.documents.trees import (
+from pawl.core.documents.trees import (
     Unparsable,
     from_json,
     from_yaml,

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from pawl.check.adapters.manifests import kustomize
-from pawl.core.adapters.documents.trees import Unparsable, from_yaml
+from pawl.core.documents.trees import Unparsable, from_yaml
 from pawl.core.formats.yaml_node import Node, nodes_at
 from pawl.core.model.facts.flags import parse_bool
 

@@ -14,8 +14,8 @@ from pawl.check.adapters.manifests.streams import documents_in
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.scan.facts import LintedObjects, ScanFact, UnavailableSource
-from pawl.core.adapters.documents.trees import Unparsable, from_json, parse_json_object
 from pawl.core.adapters.kube.client import KubeClient
+from pawl.core.documents.trees import Unparsable, from_json, parse_json_object
 from pawl.core.model.errors import PawlError
 from pawl.core.model.kube.kinds import PATHS
 from pawl.core.release_data.rows import minor_sort_key

@@ -12,7 +12,7 @@ from typing import Any, cast, get_args
 import yaml
 
 from pawl.core.adapters.config.structure import spelling_hint
-from pawl.core.adapters.documents.trees import Unparsable, utf8
+from pawl.core.documents.trees import Unparsable, utf8
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.config import sanitize_cluster_name
 from pawl.core.model.settings.machines import HostConfig, Role

@@ -32,9 +32,9 @@ from msgspec.structs import replace
 
 from pawl.core.adapters import confine
 from pawl.core.adapters.call_log import log_exit
-from pawl.core.adapters.documents.trees import Unparsable
-from pawl.core.adapters.documents.values import documents
 from pawl.core.adapters.hosts import flagcheck
+from pawl.core.documents.trees import Unparsable
+from pawl.core.documents.values import documents
 from pawl.core.formats.host_config.documents import FILES
 from pawl.core.formats.host_config.error_location import locate_error
 from pawl.core.kubeconfig.private_files import deleted_if_killed

@@ -14,10 +14,10 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Literal, TypeVar
 
-from pawl.core.adapters.documents.trees import Unparsable, from_yaml
 from pawl.core.adapters.hosts import scripts, unit_reader
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.responses import parsing_output_of
+from pawl.core.documents.trees import Unparsable, from_yaml
 from pawl.core.formats.host_config.units import Unit
 from pawl.core.formats.yaml_node import Node, size_limit_error
 from pawl.core.model.errors import Unreachable

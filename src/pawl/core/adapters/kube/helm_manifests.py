@@ -6,32 +6,20 @@ import re
 from collections.abc import Collection, Iterator
 from typing import Any
 
-import yaml
-
-from pawl.core.adapters.yaml_file import check_nesting_depth
+from pawl.core.documents import values
+from pawl.core.documents.trees import Unparsable
 from pawl.core.model.errors import StepFailed
 
 _SEPARATOR = re.compile(r"^---", re.MULTILINE)
 
 
-class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
-    """Reads YAML as Helm does: keys, dates and "=" are strings, and 1e+06 is a number."""
-
-    def construct_mapping(self, node: Any, deep: bool = False) -> dict[str, Any]:
-        return {str(key): value for key, value in super().construct_mapping(node, deep).items()}
-
-
-for _tag in ("timestamp", "value"):
-    _Loader.add_constructor(f"tag:yaml.org,2002:{_tag}", _Loader.construct_scalar)
-_Loader.add_implicit_resolver("tag:yaml.org,2002:float", re.compile(r"-?\de[-+]\d+$"), "-123456789")
-
-
 def documents(text: str) -> list[dict[str, Any]]:
     """Return the mappings in a YAML stream. Raises `StepFailed` without quoting the text."""
     try:
-        check_nesting_depth(text)
-        return [each for each in yaml.load_all(text, _Loader) if isinstance(each, dict)]
-    except (yaml.YAMLError, ValueError):
+        # In values.yaml, a null declares a value that has no default.
+        found = values.documents(text.encode(errors="replace"), keep_nulls=True)
+        return [each for _, each in found if isinstance(each, dict)]
+    except Unparsable:
         raise StepFailed("the Helm chart contains YAML that pawl cannot parse") from None
 
 

@@ -9,7 +9,8 @@ from collections.abc import Iterable
 
 import yaml
 
-from pawl.core.adapters.yaml_file import check_nesting_depth
+from pawl.core.documents.values import scalar
+from pawl.core.documents.writing import TAG, child, compose, dump, serialize
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.cluster import KubeadmState
 from pawl.core.model.facts.images import FROZEN_REGISTRY, REGISTRY, version_of
@@ -20,7 +21,6 @@ from pawl.core.model.version_table import (
     KUBEADM_V1BETA4_SINCE,
 )
 
-_TAG = "tag:yaml.org,2002:"
 _IMAGE_FIELDS = ("apiVersion", "kind", "kubernetesVersion", "imageRepository", "dns")
 _V1BETA4_FIELDS = (
     "caCertificateValidityPeriod",
@@ -45,7 +45,7 @@ def parse_state(text: str) -> KubeadmState:
         disabled = []
         for add_on, key in (("coredns", "dns"), ("kube-proxy", "proxy")):
             section = _child(root, key, _mapping())
-            if _child(section, "disabled", _string("")).value.lower() == "true":
+            if scalar(_child(section, "disabled", _string("")).value) is True:
                 disabled.append(add_on)
     except StepFailed:
         return KubeadmState()
@@ -65,7 +65,7 @@ def with_api_server_flags(text: str, flags: Iterable[str]) -> str:
     """
     root = _parse(text)
     is_map = str(_child(root, "apiVersion", _string("")).value).endswith(("/v1beta2", "/v1beta3"))
-    empty = _mapping() if is_map else yaml.SequenceNode(f"{_TAG}seq", [])
+    empty = _mapping() if is_map else yaml.SequenceNode(f"{TAG}seq", [])
     arguments = _child(_child(root, "apiServer", _mapping()), "extraArgs", empty)
     count = len(arguments.value)
     for flag in flags:
@@ -75,7 +75,7 @@ def with_api_server_flags(text: str, flags: Iterable[str]) -> str:
                 arguments.value.append((_string(name), _string(value)))
         elif all(_child(item, "name", _string("")).value != name for item in arguments.value):
             arguments.value.append(_mapping(name=name, value=value))
-    return text if len(arguments.value) == count else _serialize(root)
+    return text if len(arguments.value) == count else serialize(root)
 
 
 def for_version(text: str, version: str) -> str:
@@ -84,7 +84,7 @@ def for_version(text: str, version: str) -> str:
     `kubernetesVersion` is raised to `version`, and the frozen image registry is replaced.
     """
     root, target = _parse(text), Version.parse(version)
-    before = _serialize(root)
+    before = serialize(root)
     named = _child(root, "kubernetesVersion", _string(""))
     if (current := parse_reported_version(named.value)) is None or Version.parse(current) < target:
         named.value = f"v{version}"
@@ -92,7 +92,7 @@ def for_version(text: str, version: str) -> str:
         for key, value in root.value:
             if (key.value, value.value) == ("imageRepository", FROZEN_REGISTRY):
                 value.value = REGISTRY
-    after = _serialize(root)
+    after = serialize(root)
     return text if after == before else after
 
 
@@ -104,7 +104,7 @@ def for_rollback(text: str, version: str) -> str:
     if api_version.value.endswith("/v1beta4") and Minor.parse(version) < KUBEADM_V1BETA4_SINCE:
         api_version.value = api_version.value.replace("/v1beta4", "/v1beta3")
         _convert_to_v1beta3(root)
-    return _serialize(root)
+    return serialize(root)
 
 
 def _convert_to_v1beta3(section: yaml.Node, depth: int = 2) -> None:
@@ -128,7 +128,7 @@ def with_init_configuration(text: str, **fields: object) -> str:
     root = _parse(text)
     api_version = _child(root, "apiVersion", _string("")).value
     node = {"apiVersion": api_version, "kind": "InitConfiguration", **fields}
-    return f"{_serialize(root)}---\n{yaml.safe_dump(node)}"
+    return f"{serialize(root)}---\n{dump(node)}"
 
 
 def for_listing_images(text: str, version: str) -> str:
@@ -151,7 +151,7 @@ def for_listing_images(text: str, version: str) -> str:
         api_version.value = f"{group}/{readable[0]}"
         root.value = [(key, value) for key, value in root.value if key.value in _IMAGE_FIELDS]
     return with_init_configuration(
-        _serialize(root),
+        serialize(root),
         localAPIEndpoint={"advertiseAddress": "192.0.2.1"},
         nodeRegistration={"name": "unused"},
     )
@@ -159,17 +159,14 @@ def for_listing_images(text: str, version: str) -> str:
 
 def _parse(text: str) -> yaml.Node:
     try:
-        check_nesting_depth(text)
-        root = yaml.compose(text, yaml.SafeLoader)
+        roots = list(compose(text))
     except yaml.YAMLError as error:
         raise _invalid("it is not valid YAML") from error
-    if not isinstance(root, yaml.MappingNode):
+    if not roots or not isinstance(roots[0], yaml.MappingNode):
         raise _invalid("it is missing or empty")
-    return root
-
-
-def _serialize(root: yaml.Node) -> str:
-    return str(yaml.serialize(root, width=1 << 20))
+    if len(roots) > 1:
+        raise _invalid("it has several documents")
+    return roots[0]
 
 
 def _child(parent: yaml.Node, key: str, default: yaml.Node) -> yaml.Node:
@@ -178,8 +175,8 @@ def _child(parent: yaml.Node, key: str, default: yaml.Node) -> yaml.Node:
     if not isinstance(parent, yaml.MappingNode):
         raise _invalid(f"the parent of `{key}` is not a map")
     parent.flow_style = False
-    found: yaml.Node | None = next((v for k, v in parent.value if k.value == key), None)
-    if found is None or not found.value or found.tag == f"{_TAG}null":
+    found = child(parent, key)
+    if found is None or not found.value or found.tag == f"{TAG}null":
         parent.value = [(k, v) for k, v in parent.value if k.value != key]
         parent.value.append((_string(key), default))
         return default
@@ -189,11 +186,11 @@ def _child(parent: yaml.Node, key: str, default: yaml.Node) -> yaml.Node:
 
 
 def _string(value: str) -> yaml.ScalarNode:
-    return yaml.ScalarNode(f"{_TAG}str", value)
+    return yaml.ScalarNode(f"{TAG}str", value)
 
 
 def _mapping(**fields: str) -> yaml.MappingNode:
-    return yaml.MappingNode(f"{_TAG}map", [(_string(k), _string(v)) for k, v in fields.items()])
+    return yaml.MappingNode(f"{TAG}map", [(_string(k), _string(v)) for k, v in fields.items()])
 
 
 def _invalid(why: str) -> StepFailed:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import yaml
-
 from pawl.core.adapters.kube.apiserver import advertised_api_servers
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.port import ApiKube
+from pawl.core.documents.trees import Unparsable
+from pawl.core.documents.values import first_mapping
 from pawl.core.model.endpoints import with_port
 from pawl.core.model.facts.survey import ApiSurvey, SurveyedNode
 from pawl.core.model.kube.api_objects import NodePart
@@ -29,10 +29,9 @@ async def survey(client: KubeClient) -> ApiSurvey:
 def control_plane_endpoint(kubeadm: str) -> str:
     """Return the controlPlaneEndpoint of a kubeadm ClusterConfiguration, or "" if it is not set."""
     try:
-        document = yaml.safe_load(kubeadm)
-    except (yaml.YAMLError, ValueError, RecursionError):  # invalid date, or nested too deeply
+        return str(first_mapping(kubeadm.encode()).get("controlPlaneEndpoint") or "")
+    except Unparsable:
         return ""
-    return str(document.get("controlPlaneEndpoint") or "") if isinstance(document, dict) else ""
 
 
 def surveyed_node(node: NodePart) -> SurveyedNode:

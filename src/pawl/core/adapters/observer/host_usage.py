@@ -8,10 +8,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from urllib.parse import quote
 
-from pawl.core.adapters.documents.trees import Unparsable, from_yaml
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.mirror_pods import static_pods_on
 from pawl.core.adapters.kube.reader import hosts_of
+from pawl.core.documents.trees import Unparsable, from_yaml
 from pawl.core.formats.host_config.documents import document
 from pawl.core.formats.yaml_node import size_limit_error
 from pawl.core.model.errors import PawlError

@@ -25,7 +25,8 @@ import msgspec
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.objects import IgnoredResponse
 from pawl.core.adapters.kube.paths import segment
-from pawl.core.adapters.yaml_file import read
+from pawl.core.documents.trees import Unparsable, utf8
+from pawl.core.documents.values import documents
 from pawl.core.model.errors import ConfigError, PawlError, Unreachable
 from pawl.core.model.kube.api_common import ApiStruct
 from pawl.core.model.plural import counted
@@ -90,7 +91,14 @@ class _Object(ApiStruct, frozen=True, kw_only=True):
 def load_manifest(path: Path) -> Manifest:
     """Read a file with one experiment. Raise `ConfigError` if it contains anything else."""
     try:
-        manifest = msgspec.convert(read(path), Manifest)
+        found = [each for _, each in documents(utf8(path.read_bytes()))]
+        if len(found) != 1:
+            raise ConfigError(str(path), [f"has {len(found)} documents; use one experiment"])
+        manifest = msgspec.convert(found[0], Manifest)
+    except OSError as error:
+        raise ConfigError(str(path), [f"cannot be read: {error.strerror}"]) from error
+    except Unparsable as error:
+        raise ConfigError(str(path), [f"is not YAML: line {error.line}: {error}"]) from error
     except msgspec.ValidationError as error:
         raise ConfigError(str(path), [f"is not a Chaos Mesh experiment: {error}"]) from error
     if not re.fullmatch(r"[A-Za-z]+Chaos", manifest.kind):

@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
-from pawl.core.adapters.documents.trees import Unparsable, from_yaml, utf8
+from pawl.core.documents.trees import Unparsable, from_yaml, utf8
 from pawl.core.formats.yaml_node import Node
 from pawl.core.model.errors import ConfigError
 from pawl.core.verify.analysis.rules import Rule

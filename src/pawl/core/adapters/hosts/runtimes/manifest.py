@@ -15,7 +15,8 @@ from typing import Any, cast
 
 import yaml
 
-from pawl.core.adapters.yaml_file import check_nesting_depth
+from pawl.core.documents.values import scalar
+from pawl.core.documents.writing import TAG, child, compose, dump
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.etcd_flags import EXPERIMENTAL_PREFIX, GATES
 from pawl.core.model.facts.flags import (
@@ -27,13 +28,10 @@ from pawl.core.model.facts.flags import (
 )
 from pawl.core.model.facts.images import digest_of, image_of, version_of
 
-_LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-"""The YAML loader. The C implementation is preferred, because the Python implementation used a
-quarter of a run's CPU time."""
 _GRACE = "terminationGracePeriodSeconds"
 _BOM = "\ufeff"
 _SHELLS = ("sh", "bash", "ash", "dash")
-_STRING, _INTEGER = "tag:yaml.org,2002:str", "tag:yaml.org,2002:int"
+_STRING, _INTEGER = f"{TAG}str", f"{TAG}int"
 _MAX_NODES = 20_000
 """The maximum number of YAML nodes in a static pod manifest after aliases are expanded. kubeadm's
 manifests have about 300."""
@@ -75,12 +73,11 @@ class Manifest:
         self.component = component
         self._body = text.removeprefix(_BOM)  # the parser's indexes do not count the mark
         try:
-            check_nesting_depth(self._body)
             # The kubelet reads only the first document of a file.
-            self._root: Any = next(yaml.compose_all(self._body, _LOADER), None)
+            self._root: Any = next(compose(self._body), None)
         except yaml.YAMLError as error:
             raise self._error("it is not valid YAML") from error
-        self._spec = cast(yaml.MappingNode, _child(self._root, "spec"))
+        self._spec = cast(yaml.MappingNode, child(self._root, "spec"))
         self._position, self._container, self._image, self._words = self._find_container()
 
     @property
@@ -110,15 +107,15 @@ class Manifest:
     @property
     def grace(self) -> float | None:
         """The pod's terminationGracePeriodSeconds; None if it is not set."""
-        value = _child(self._spec, _GRACE)
-        text = str(value.value) if isinstance(value, yaml.ScalarNode) else ""
-        return float(text) if text.isascii() and text.isdigit() and len(text) < 10 else None
+        value = child(self._spec, _GRACE)
+        seconds = scalar(value.value) if isinstance(value, yaml.ScalarNode) else None
+        return float(seconds) if type(seconds) is int and 0 <= seconds < 10**9 else None
 
     @property
     def pulls(self) -> str:
         """How the kubelet pulls the image each time the pod starts. The value is "tag" or "digest",
         or "" if the kubelet uses the local image instead of pulling."""
-        policy = _child(self._container, "imagePullPolicy")
+        policy = child(self._container, "imagePullPolicy")
         if policy is None or policy.value != "Always":
             return ""
         return "digest" if digest_of(self.image) else "tag"
@@ -164,7 +161,7 @@ class Manifest:
             return self
         if self._uses_shell():
             raise self._error("a shell starts the component, so its flags cannot be edited")
-        if _child(self._container, "<<") is not None:
+        if child(self._container, "<<") is not None:
             raise self._error("its container uses a YAML merge key")
         values, added = self._align(list(new_flags))
         expected = self._document()
@@ -182,9 +179,9 @@ class Manifest:
 
     def with_grace(self, seconds: int) -> Manifest:
         """Return the manifest with terminationGracePeriodSeconds set, unless it already is."""
-        if _child(self._spec, _GRACE) is not None:
+        if child(self._spec, _GRACE) is not None:
             return self
-        if _child(self._spec, "<<") is not None:
+        if child(self._spec, "<<") is not None:
             raise self._error("its spec uses a YAML merge key")
         first, expected = self._spec.value[0][0].start_mark, self._document()
         expected["spec"][_GRACE] = (_INTEGER, str(seconds))
@@ -241,7 +238,7 @@ class Manifest:
     ) -> list[_Edit]:
         """Return the text edits to the pod manifest that change the container's `command` or `args`
         list, as selected by `field`, to `result`."""
-        sequence = cast(yaml.SequenceNode, _child(self._container, field))
+        sequence = cast(yaml.SequenceNode, child(self._container, field))
         changed = [(word.node, value) for word, value in items if value != word.value]
         last = items[-1][0].node
         if sequence.flow_style and changed:
@@ -332,11 +329,9 @@ class Manifest:
         return cast(dict[str, Any], document["spec"]["containers"][self._position])
 
     def _find_container(self) -> tuple[int, yaml.Node, yaml.ScalarNode, list[_Word]]:
-        for position, container in enumerate(_items(_child(self._spec, "containers"))):
-            name, image = _child(container, "name"), _child(container, "image")
-            items = [
-                (f, item) for f in ("command", "args") for item in _items(_child(container, f))
-            ]
+        for position, container in enumerate(_items(child(self._spec, "containers"))):
+            name, image = child(container, "name"), child(container, "image")
+            items = [(f, item) for f in ("command", "args") for item in _items(child(container, f))]
             words = [_Word(f, item) for f, item in items if isinstance(item, yaml.ScalarNode)]
             if (
                 isinstance(name, yaml.ScalarNode)
@@ -359,14 +354,8 @@ class Manifest:
 
 def _scalar(value: str) -> str:
     """Return a string as a single-line YAML scalar, quoted if necessary."""
-    written = yaml.safe_dump(value, width=1 << 20, default_flow_style=True)
+    written = dump(value, width=1 << 20, default_flow_style=True)
     return written.removesuffix("\n...\n").strip()
-
-
-def _child(node: yaml.Node | None, key: str) -> yaml.Node | None:
-    if not isinstance(node, yaml.MappingNode):
-        return None
-    return next((v for k, v in reversed(node.value) if k.value == key), None)
 
 
 def _items(node: yaml.Node | None) -> list[yaml.Node]:

@@ -4,21 +4,23 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import TypeVar
 
 import msgspec
 import yaml
 
-from pawl.core.adapters.documents.yaml_tree import Tree, UnknownAlias
-from pawl.core.adapters.yaml_file import describe_encoding_error
+from pawl.core.documents.yaml_tree import Tree, UnknownAlias
 from pawl.core.formats.encrypted import SOPS_NOTICE, encryption_notice
 from pawl.core.formats.yaml_header import Lines
 from pawl.core.formats.yaml_node import Node, extent, from_python
 
 T = TypeVar("T")
 
-_Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+"""The Python implementation is only a fallback, because it used a quarter of a run's CPU time."""
+MAX_DEPTH = 200
+"""Maximum nesting depth of a YAML document. A pod manifest has about ten levels."""
 
 
 class Unparsable(Exception):
@@ -78,16 +80,16 @@ def unknown_type_reason(node: Node, template_message: str = "is a template") -> 
     return None
 
 
-def from_yaml(text: bytes, first_line: int = 1) -> Iterator[Node]:
+def from_yaml(text: bytes, first_line: int = 1, key: Callable[[str], str] = str) -> Iterator[Node]:
     """Yield the documents in YAML or JSON text. Raises `Unparsable` on a syntax error.
 
     The tree is built from parser events without recursion, and aliases share the node that they
     refer to. The cost is therefore proportional to the input size, even for deep nesting or a
-    "billion laughs" document.
+    "billion laughs" document. `key` converts each unquoted key.
     """
-    tree = Tree(first_line)
+    tree = Tree(first_line, key)
     try:
-        for event in yaml.parse(text, Loader=_Loader):
+        for event in yaml.parse(text, Loader=Loader):
             if (document := tree.add(event)) is not None and document.value is not None:
                 if tree.aliases:
                     _check_alias_limit(document, first_line)
@@ -102,6 +104,28 @@ def from_yaml(text: bytes, first_line: int = 1) -> Iterator[Node]:
         raise Unparsable(describe_encoding_error(error), line) from error
     except yaml.YAMLError as error:
         raise Unparsable(str(error).splitlines()[0], 1) from error
+
+
+def check_nesting_depth(text: str | bytes) -> None:
+    """Raise `yaml.YAMLError` if a YAML document is nested deeper than `MAX_DEPTH`.
+
+    PyYAML's C parser recurses for each level, so deep nesting causes a segmentation fault.
+    """
+    depth = 0
+    for event in yaml.parse(text, Loader=Loader):
+        depth += isinstance(event, yaml.CollectionStartEvent)
+        depth -= isinstance(event, yaml.CollectionEndEvent)
+        if depth > MAX_DEPTH:
+            raise yaml.YAMLError("nested too deeply")
+
+
+def describe_encoding_error(error: yaml.reader.ReaderError) -> str:
+    """Return an error message for a YAML file that is not valid text."""
+    if "UTF-8" in error.reason:
+        return f"not UTF-8: {error.reason}"
+    if error.character == 0:
+        return "it contains null bytes and may be UTF-16 without a byte order mark"
+    return str(error).splitlines()[0]
 
 
 MAX_ALIASED_VALUES = 400_000

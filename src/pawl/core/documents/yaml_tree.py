@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import yaml
 
 from pawl.core.formats.yaml_node import Node
@@ -23,8 +25,8 @@ class UnknownAlias(Exception):
 class Tree:
     """Builds node trees for consecutive YAML documents. Raises `UnknownAlias` for a bad alias."""
 
-    def __init__(self, first_line: int) -> None:
-        self._first = first_line
+    def __init__(self, first_line: int, key: Callable[[str], str]) -> None:
+        self._first, self._key = first_line, key
         self._begin()
 
     def _begin(self) -> None:
@@ -74,7 +76,7 @@ class Tree:
         if event.anchor:
             self._anchors[event.anchor] = node
         if self._open and self._open[-1].wants_key:
-            self._open[-1].begin(text, merge=plain and text == "<<")
+            self._open[-1].begin(text if quoted else self._key(text), merge=plain and text == "<<")
         else:
             self._put(node)
 

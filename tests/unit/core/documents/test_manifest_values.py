@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.core.adapters.documents.trees import Unparsable
-from pawl.core.adapters.documents.values import documents, scalar
+from pawl.core.documents.trees import Unparsable
+from pawl.core.documents.values import documents, scalar
 
 
 @pytest.mark.parametrize(
     ("text", "value"),
     [
         ("12", 12), ("-3", -3), ("010", 8), ("0o17", 15), ("0x1F", 31), ("0b11", 3), ("1_0", 10),
-        ("08", 8.0), ("1.5", 1.5), ("1e3", 1000.0), (".5", 0.5), ("5.", 5.0),
+        ("08", 8), ("1.5", 1.5), ("1e3", 1000), (".5", 0.5), ("5.", 5),
         ("yes", True), ("On", True), ("y", True), ("FALSE", False), ("off", False),
         ("12:30", "12:30"), ("2026-02-20", "2026-02-20"), ("=", "="), ("1.2.3", "1.2.3"),
         (".inf", ".inf"), ("1e999", "1e999"), ("9" * 5000, "9" * 5000), ("٣", "٣"), ("²", "²"),

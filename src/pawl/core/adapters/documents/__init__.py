@@ -1,1 +1,0 @@
-"""Parse YAML and JSON documents into syntax trees in which each value keeps its line number."""
