@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import csv
 import io
-from collections.abc import Sequence
 from pathlib import Path
 
 from pawl.check.inventory.facts import Call
@@ -15,7 +14,7 @@ from pawl.check.inventory.report import Client, Inventory
 from pawl.core.model.findings import Finding
 from pawl.core.model.page import render_template
 from pawl.core.model.plural import counted
-from pawl.core.model.text import markdown as md
+from pawl.core.model.text import markdown_table
 
 COLUMNS = (
     "workload", "owner", "version", "chart", "client_go", "detected_by", "verdict", "next_upgrade",
@@ -170,14 +169,8 @@ def _caller(c: Call) -> tuple[str, ...]:
 def markdown(inventory: Inventory) -> str:
     out = ["# Kubernetes API clients and add-ons", "", summary(inventory) + ".", ""]
     for title, heads, rows in sections(inventory):
-        out += [f"## {title}", "", _line(heads), "|" + "---|" * len(heads)]
-        out += [_line(cells) for cells in rows]
-        out.append("")
+        out += [f"## {title}", "", *markdown_table(heads, rows), ""]
     return "\n".join(out)
-
-
-def _line(cells: Sequence[str]) -> str:
-    return "| " + " | ".join(map(md, cells)) + " |"
 
 
 def page(inventory: Inventory) -> str:

@@ -15,7 +15,7 @@ import msgspec
 
 from pawl.check.lint.finding import RULES, SUMMARY_THRESHOLD, LintFinding, NotRead, Report
 from pawl.core.model.findings import Severity
-from pawl.core.model.text import code, html, single_line
+from pawl.core.model.text import code, html, markdown_table, single_line
 from pawl.core.model.text import markdown as md
 
 _SARIF_LEVEL = {Severity.BLOCKER: "error", Severity.WARNING: "warning", Severity.INFO: "note"}
@@ -74,14 +74,14 @@ def markdown(report: Report) -> str:
     out = [f"## {report.tool}: {report.verdict}", ""]
     if report.summary:
         out += ["```", *map(single_line, report.summary), "```", ""]
-    if report.findings:
-        out += ["| | Location | Object | Owner | Problem | Change |", "|---|---|---|---|---|---|"]
+    rows = []
     for f in report.findings:
         change = "; ".join(f.fields[:5]) if f.fields else f.change
         details = (f.message, *f.evidence, *([f.waived] if f.waived else []))
-        cells = (_mark(f), f.subject, f.owner or "-", "; ".join(details), change)
-        mark, *rest = map(md, cells)
-        out.append("| " + " | ".join([mark, code(f.where), *rest]) + " |")
+        rows.append((_mark(f), f.where, f.subject, f.owner or "-", "; ".join(details), change))
+    if rows:
+        head = ("", "Location", "Object", "Owner", "Problem", "Change")
+        out += markdown_table(head, rows, code_column=1)
     if report.not_read:
         out += ["", "### Not read", ""]
         out += [

@@ -8,6 +8,7 @@ direction, or markup.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable, Sequence
 
 _CONTROL_CHARACTERS = re.compile(
     "[\x00-\x08\x0b-\x1f\x7f-\x9f"  # C0 but tab and newline, DEL, C1
@@ -49,6 +50,17 @@ def markdown(text: str) -> str:
 def code(text: str) -> str:
     """Return the text as a Markdown code span that is safe within a table."""
     return f"`{single_line(text).replace('`', chr(39)).replace('|', chr(92) + '|')}`"
+
+
+def markdown_table(
+    head: Sequence[str], rows: Iterable[Sequence[str]], code_column: int | None = None
+) -> list[str]:
+    """Return the lines of a Markdown table, with every cell of `rows` escaped. The cells with the
+    index `code_column` are code spans."""
+    lines = [list(head), ["---"] * len(head)]
+    for row in rows:
+        lines.append([code(c) if i == code_column else markdown(c) for i, c in enumerate(row)])
+    return [f"| {' | '.join(cells)} |" for cells in lines]
 
 
 def html(text: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from pawl.core.model.plural import counted
-from pawl.core.model.text import code, markdown, single_line
+from pawl.core.model.text import code, markdown, markdown_table, single_line
 from pawl.core.report.report import Report
 from pawl.core.report.tables import (
     MAX_ROWS,
@@ -20,9 +20,7 @@ from pawl.core.report.tables import (
 
 
 def table(t: Table) -> list[str]:
-    clean = [[markdown(c) for c in row] for row in t.rows]
-    lines = ["| " + " | ".join(t.head) + " |", "|" + " --- |" * len(t.head)]
-    return [*lines, *("| " + " | ".join(row) + " |" for row in clean), ""]
+    return [*markdown_table(t.head, t.rows), ""]
 
 
 def with_commands(text: str) -> str:

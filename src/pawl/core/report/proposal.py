@@ -13,7 +13,7 @@ from pawl.core.model.findings import Finding
 from pawl.core.model.plan import KEEP, Plan
 from pawl.core.model.plural import counted
 from pawl.core.model.rehearsal import Rehearsal, Verdict
-from pawl.core.model.text import code, markdown
+from pawl.core.model.text import code, markdown, markdown_table
 from pawl.core.planning import render
 from pawl.core.planning.rollback.paths import without_failed_rollbacks
 from pawl.core.report.rehearsal import rows as rehearsal_rows
@@ -132,9 +132,7 @@ def _rehearsal_lines(rehearsal: Rehearsal) -> Iterator[str]:
     if rehearsal.verdict is Verdict.FAILED:
         yield "**Do not merge.** The upgrade failed on a copy of the cluster's data."
         yield ""
-    yield "| rehearsal | details |"
-    yield "| --- | --- |"
-    yield from (f"| {markdown(k)} | {markdown(v)} |" for k, v in rehearsal_rows(rehearsal))
+    yield from markdown_table(("rehearsal", "details"), rehearsal_rows(rehearsal))
     yield ""
 
 
@@ -165,12 +163,8 @@ def _plan_lines(plan: Plan) -> Iterator[str]:
     if len(rows) > COLLAPSE_ABOVE_STEPS:
         yield f"<details><summary>{len(rows)} steps</summary>"
         yield ""
-    yield "| # | step | time | rollback after this step |"
-    yield "| --- | --- | --- | --- |"
-    yield from (
-        f"| {n} | {code(step)} | {time} | {markdown(rollback)} |"
-        for n, step, time, rollback, _ in rows[:MAX_STEPS]
-    )
+    head = ("#", "step", "time", "rollback after this step")
+    yield from markdown_table(head, (row[:4] for row in rows[:MAX_STEPS]), code_column=1)
     yield ""
     if len(rows) > MAX_STEPS:
         yield f"{len(rows) - MAX_STEPS} more steps are not shown; `pawl plan` prints them all."
