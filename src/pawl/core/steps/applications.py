@@ -7,6 +7,7 @@ from math import inf
 from typing import NoReturn
 
 from pawl.core.decision.cluster_status import accept_command
+from pawl.core.drain.execution.pending_drain import PendingDrain
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.events import RegressionsFound
 from pawl.core.model.outages import Regression
@@ -53,6 +54,14 @@ async def wait_for_applications(ctx: Context, *, outages_only: bool = False) -> 
         await ctx.sleep(POLL_SECONDS)
         has_waited = True
     return has_waited
+
+
+async def application_outages(drain: PendingDrain) -> list[Regression]:
+    """Return the regressions that delay a drain. A recent loss of only some replicas does not."""
+    node = drain.ctx.state.node(drain.node)
+    if node is not None and not node.ready:
+        return []  # The failed node may be the cause.
+    return drain.ctx.applications.regressions(since=-inf)
 
 
 async def wait_for_recovery(ctx: Context) -> bool:

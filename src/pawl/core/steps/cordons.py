@@ -5,11 +5,12 @@ from __future__ import annotations
 from pawl.core.drain.execution.drain import drain
 from pawl.core.drain.execution.drain_messages import DrainTimeout
 from pawl.core.drain.execution.node_markers import leave_load_balancers, observe_node
-from pawl.core.drain.execution.switchovers import wait_for_operators
+from pawl.core.drain.execution.pending_drain import PendingDrain
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import markers
-from pawl.core.steps.destinations import checked_drain_order
+from pawl.core.steps.destinations import record_predecessor
+from pawl.core.steps.drain_checks import pass_checks
 from pawl.core.steps.node_checks import DRAINED
 from pawl.core.steps.service_load_balancers import record_load_balancers
 
@@ -40,7 +41,10 @@ async def cordon_and_drain(
         await _watch_cordon(ctx, name, ctx.owner)
     await cordon(ctx, name)
     try:
-        order = await checked_drain_order(ctx, name, will_delete=will_delete)
+        pending = PendingDrain(ctx, name, will_delete)
+        await pass_checks(pending, before="evictions")
+        order = await pending.order()
+        record_predecessor(ctx, order, name)
         record_load_balancers(ctx, order)
         order.release_facts()
         # With `externalTrafficPolicy: Local`, no other node forwards traffic to this node's pods.
@@ -82,7 +86,7 @@ async def cordon(ctx: Context, name: str) -> None:
     if node is not None and node.unschedulable:
         await set_scale_down(ctx, name, disabled=True)
         return  # Already cordoned, by pawl or by another owner.
-    await wait_for_operators(ctx, name)
+    await pass_checks(PendingDrain(ctx, name), before="cordon")
     async with ctx.effect("cordon", name, on_host=False):
         await ctx.ports.kube.cordon(name, ctx.owner)
 

@@ -1,7 +1,7 @@
 """Check that a cordoned node's pods can run elsewhere, before the first eviction.
 
 The plan assumes that an upgraded or new node equals its predecessor. These checks use the real
-nodes. An abort is not checked.
+nodes.
 """
 
 from __future__ import annotations
@@ -12,8 +12,9 @@ from collections.abc import Collection, Iterator
 import anyio
 import msgspec
 
-from pawl.core.drain.execution.drain_order import DrainOrder, drain_order
+from pawl.core.drain.execution.drain_order import DrainOrder
 from pawl.core.drain.execution.move_checks import unread_workloads
+from pawl.core.drain.execution.pending_drain import PendingDrain
 from pawl.core.drain.planning import node_changes
 from pawl.core.drain.planning.scenario import replacement_node
 from pawl.core.drain.planning.webhooks import ADMISSION_SOURCES, rejected_pods
@@ -31,9 +32,7 @@ from pawl.core.model.plural import abbreviate
 from pawl.core.model.run_state import IMAGE_TEST, PREDECESSOR
 from pawl.core.planning import early_emulation
 from pawl.core.planning.rollback.advice import control_plane_rollback
-from pawl.core.steps.applications import pause_for
 
-POLL_SECONDS = 5.0
 MAX_IMAGE_TESTS = 10
 """The number of test pods that one drain runs at once."""
 MAX_TESTED_NODES = 3
@@ -42,36 +41,26 @@ REPLICATED_KINDS = ("Deployment", "ReplicaSet", "ReplicationController", "Statef
 """The kinds whose controller keeps `spec.replicas` pods."""
 
 
-async def checked_drain_order(ctx: Context, node: str, *, will_delete: bool) -> DrainOrder:
-    """Plan a cordoned node's drain, and wait until its pods have usable destinations.
-
-    Device plugins and node labelers are DaemonSets, so `timeouts.daemonsets_ready` applies.
-
-    Raises:
-        Interrupted: A pod has no usable destination, and the run was paused.
-    """
-    await ctx.drains.begin()
-    order = await drain_order(ctx, node)
-    if ctx.view().aborted or _is_surplus(ctx):
-        return order
-    deadline = ctx.now() + ctx.timeouts.daemonsets_ready
-    while problems := [
+async def unusable_destinations(drain: PendingDrain) -> list[Regression]:
+    """Return the workloads whose replacement pods would not be created or scheduled."""
+    ctx, node, order = drain.ctx, drain.node, await drain.order()
+    if _is_surplus(ctx):
+        return []
+    return [
         *(_admission_problems(ctx, order, node) or _missing_pods(ctx, order, node)),
-        *_scheduling_problems(ctx, order, node, will_delete),
-    ]:
-        if ctx.now() >= deadline:
-            pause_for(ctx, problems, before_drain=True)
-        ctx.waiting(problems[0].problem)
-        await ctx.sleep(POLL_SECONDS)
-        ctx.safe_point()
-        order = await drain_order(ctx, node)
-    await _require_images(ctx, order, node, will_delete)
-    if PREDECESSOR not in ctx.view().step(ctx.step.id).milestones:
-        for found in (n for n in order.facts.nodes if n.name == node):
-            value = msgspec.json.encode(node_changes.snapshot(found, order.facts)).decode()
-            # `ctx.reach` would add the name of a machine that was chosen during the run.
-            ctx.record(Milestone(step=ctx.step.id, name=PREDECESSOR, value=value, **ctx.stamp()))
-    return order
+        *_scheduling_problems(ctx, order, node, drain.will_delete),
+    ]
+
+
+def record_predecessor(ctx: Context, order: DrainOrder, node: str) -> None:
+    """Journal the node as it is before its drain, for the comparison with its successor."""
+    view = ctx.view()
+    if view.aborted or _is_surplus(ctx) or PREDECESSOR in view.step(ctx.step.id).milestones:
+        return
+    for found in (n for n in order.facts.nodes if n.name == node):
+        value = msgspec.json.encode(node_changes.snapshot(found, order.facts)).decode()
+        # `ctx.reach` would add the name of a machine that was chosen during the run.
+        ctx.record(Milestone(step=ctx.step.id, name=PREDECESSOR, value=value, **ctx.stamp()))
 
 
 def _is_surplus(ctx: Context) -> bool:
@@ -201,12 +190,11 @@ def _scheduling_problems(
         causes[pod.owner].setdefault(pod.name, cause)
     return [
         Regression(
-            subject=subject,
+            subject=f"scheduling/{workload}",
             problem=f"{workload} lacks a suitable node for pod {abbreviate(sorted(pods))}, so "
             f"pawl does not drain {node}. {next(iter(pods.values()))}",
         )
         for workload, pods in sorted(causes.items())
-        if (subject := f"scheduling/{workload}") not in view.accepted_regressions
     ]
 
 
@@ -246,14 +234,17 @@ def _stranded_pods(
             yield pod, f"{change} {stranded[pod.key]}".lstrip()
 
 
-async def _require_images(ctx: Context, order: DrainOrder, node: str, will_delete: bool) -> None:
-    """Pause unless the likely destinations of each workload's last Ready pod get its images."""
+async def missing_images(drain: PendingDrain) -> list[Regression]:
+    """Return the workloads whose last Ready pod may move to a node that cannot get its images."""
+    ctx, node, order = drain.ctx, drain.node, await drain.order()
+    if _is_surplus(ctx):
+        return []
     limit, problems = anyio.Semaphore(MAX_IMAGE_TESTS), list[Regression]()
     seconds = ctx.timeouts.eviction
 
     async def test(pod: Pod) -> None:
         # With `imagePullPolicy: Always`, even the pod's own node needs the registry.
-        targets = order.destinations(pod) or ([] if will_delete else [node])
+        targets = order.destinations(pod) or ([] if drain.will_delete else [node])
         for target in targets[:MAX_TESTED_NODES]:
             ctx.progress(f"checking that {target} can get the images of pod {pod.key}.")
             async with limit, ctx.effect("test-images", f"{pod.key} {target}", on_host=False):
@@ -276,5 +267,4 @@ async def _require_images(ctx: Context, order: DrainOrder, node: str, will_delet
     if pods := [p for p in needed if f"images/{p.owner}" not in accepted]:
         ctx.record(Milestone(step=ctx.step.id, name=IMAGE_TEST, value="", **ctx.stamp()))
         await gather(test, pods)
-    if problems:
-        pause_for(ctx, problems, before_drain=True)
+    return problems

@@ -17,6 +17,7 @@ from __future__ import annotations
 from functools import partial
 
 from pawl.core.drain.execution.node_markers import NODES, observe_node, observe_nodes
+from pawl.core.drain.execution.pending_drain import PendingDrain
 from pawl.core.drain.execution.unavailable_pods import wait_for_node_bound_pods
 from pawl.core.engine import gate
 from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
@@ -37,20 +38,19 @@ from pawl.core.model.version import Minor, Version
 from pawl.core.model.version_table import KUBEADM_INSTANCE_CONFIG_SINCE
 from pawl.core.rules.down_components import STARTUP_SECONDS, has_crashed_kubelet
 from pawl.core.steps import component, hooks, host_restart, startup, startup_failure, static_pods
-from pawl.core.steps.applications import wait_for_applications
 from pawl.core.steps.cordons import (
     NodeQuarantined,
     cordon,
     cordon_and_drain,
     uncordon,
 )
+from pawl.core.steps.drain_checks import pass_checks
 from pawl.core.steps.executors import performs
 from pawl.core.steps.kubeadm import run_upgrade
 from pawl.core.steps.node_checks import DRAINED, OUTDATED, is_drained
 from pawl.core.steps.pod_network import require_pod_network
 from pawl.core.steps.reachability import wait_for_host
 from pawl.core.steps.service_load_balancers import exclude_node
-from pawl.core.steps.storage import wait_for_storage
 
 MAINTAINED = "maintained"
 """The milestone of a step with maintenance that has completed the work that follows the drain."""
@@ -166,7 +166,7 @@ async def drain_and_maintain(ctx: Context, action: NodeAction, *, required: bool
     `cordon_and_drain` for `required` and the errors."""
     if not ctx.has_reached(DRAINED):
         if action.drain:
-            await wait_for_storage(ctx, action.node)
+            await pass_checks(PendingDrain(ctx, action.node), before="node")
         # A hook may repair the boot configuration, which is checked again after the hooks.
         reboots = action.maintenance.reboot == "always" and not action.maintenance.hooks
         await startup.require_restartable(ctx, action.on(ctx.state), reboots=reboots)
@@ -189,8 +189,8 @@ async def drain_with_hooks(
     node, began = ctx.state.node(action.node), ctx.now()
     if ctx.milestone(DRAINED) in (None, OUTDATED) or (node is not None and not node.unschedulable):
         if node is None or not node.unschedulable or node.cordoned_by != ctx.owner:
-            if action.node and (node is None or node.ready):  # A failed node may be the cause.
-                await wait_for_applications(ctx, outages_only=True)
+            if action.node:
+                await pass_checks(PendingDrain(ctx, action.node), before="hooks")
             await hooks.run(ctx, action, "before_drain")
         if not isinstance(action, ReplaceMachine) and not action.drain:
             await cordon(ctx, action.node)

@@ -1,10 +1,11 @@
-"""Wait for replicated storage to recover before the next node is cordoned."""
+"""Check that replicated storage has recovered before the next node is cordoned."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
 from pawl.core.drain.execution.node_markers import observe_nodes
+from pawl.core.drain.execution.pending_drain import PendingDrain
 from pawl.core.drain.planning.replicated_storage import UNHEALTHY, last_replicas
 from pawl.core.engine.context import Context
 from pawl.core.model.events import Milestone
@@ -12,49 +13,38 @@ from pawl.core.model.facts.markers import is_cordoned_by_pawl
 from pawl.core.model.kube.storage import StorageItem
 from pawl.core.model.outages import Regression
 from pawl.core.model.run_state import UNHEALTHY_STORAGE
-from pawl.core.steps.applications import pause_for
-
-POLL_SECONDS = 5.0
 
 
-async def wait_for_storage(ctx: Context, name: str) -> None:
-    """Wait until no other node with replicas is in progress, and the replicas are healthy.
+async def unhealthy_replicas(drain: PendingDrain) -> list[Regression]:
+    """Return the replicas that must recover first, or another node in progress that has replicas.
+    If there are none, record that it is this node's turn.
 
-    Nothing is awaited once pawl has cordoned the node, because its own replicas may then be down.
-
-    Raises:
-        Interrupted: Nothing recovered for `policy.timeouts.eviction`, and the run was paused.
+    Nothing is returned once pawl has cordoned the node, because its own replicas may then be down.
     """
+    ctx, name = drain.ctx, drain.node
     node, admitted = ctx.state.node(name), ctx.drains.storage_checked
-    if node is None or is_cordoned_by_pawl(node) or ctx.view().aborted:
-        return
+    if node is None or is_cordoned_by_pawl(node):
+        return []
     admitted.discard(name)
-    first: Sequence[StorageItem] = ()
-    fewest, since = 0, ctx.now()
-    while storage := await ctx.ports.workloads.read_storage():
-        cordoned = {
-            n.name for n in (await observe_nodes(ctx, [name])).nodes if is_cordoned_by_pawl(n)
-        }
+    if storage := await ctx.ports.workloads.read_storage():
+        nodes = (await observe_nodes(ctx, [name])).nodes
+        cordoned = {n.name for n in nodes if is_cordoned_by_pawl(n)}
         if name in cordoned:
-            return
+            return []
         ctx.safe_point()
         in_progress = (admitted | cordoned) & ctx.drains.busy_nodes()
         if other := next((i for i in storage if i.node in in_progress), None):
-            first, fewest = (), 0
-            ctx.waiting(f"waiting for {other.node}, which stores replicas of {other.system}.")
-        elif problems := _problems(ctx, name, storage, first := first or storage):
-            if not fewest or len(problems) < fewest:
-                fewest, since = len(problems), ctx.now()
-            if ctx.now() - since >= ctx.timeouts.eviction:
-                pause_for(ctx, problems, before_drain=True)
-            ctx.waiting(problems[0].problem)
-        else:
-            break
-        await ctx.sleep(POLL_SECONDS)
+            drain.first_storage = ()
+            problem = f"waiting for {other.node}, which stores replicas of {other.system}."
+            return [Regression(subject=f"replicas/{other.node}", problem=problem, is_lasting=False)]
+        drain.first_storage = drain.first_storage or storage
+        if problems := _problems(ctx, name, storage, drain.first_storage):
+            return problems
     admitted.add(name)
     if storage or any(f.code == UNHEALTHY for f in ctx.plan.findings):
         value = "\n".join(sorted({i.subject for i in storage if i.state}))
         ctx.record(Milestone(step=ctx.step.id, name=UNHEALTHY_STORAGE, value=value, **ctx.stamp()))
+    return []
 
 
 def _problems(

@@ -9,21 +9,22 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from pawl.core.drain.execution.pending_drain import PendingDrain
 from pawl.core.engine.context import Context
+from pawl.core.model.outages import Regression
 
 MAX_WAIT_SECONDS = 120.0
 """The longest wait for one switchover. Some databases switch only when the primary is evicted."""
 
 
-async def wait_for_operators(ctx: Context, node: str) -> None:
-    """Delay the cordon of a node that runs a primary while another drain is moving an operator."""
-    drains = ctx.drains
-    while moving := [s.workload for s in drains.throttle.starting.values() if s.is_operator]:
-        if not any(p.primary and p.node == node for p in drains.cache.pods.values()):
-            return
-        ctx.safe_point()
-        ctx.waiting(f"{node} runs a database primary, and is cordoned after {moving[0]} has moved")
-        await ctx.sleep(1.0)
+async def moving_operators(drain: PendingDrain) -> list[Regression]:
+    """Return the operators that other drains are moving, if the node runs a primary."""
+    drains, node = drain.ctx.drains, drain.node
+    moving = [s.workload for s in drains.throttle.starting.values() if s.is_operator]
+    if not moving or not any(p.primary and p.node == node for p in drains.cache.pods.values()):
+        return []
+    problem = f"{node} runs a database primary, and is cordoned after {moving[0]} has moved"
+    return [Regression(subject=f"operator/{moving[0]}", problem=problem, is_lasting=False)]
 
 
 class Switchovers:

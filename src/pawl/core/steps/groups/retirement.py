@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 
 from pawl.core.drain.execution.node_markers import observe_node
+from pawl.core.drain.execution.pending_drain import PendingDrain
 from pawl.core.engine import gate
 from pawl.core.engine.concurrent import with_background_task
 from pawl.core.engine.context import Context, Interrupted
@@ -23,6 +24,7 @@ from pawl.core.rules import down_components
 from pawl.core.steps import api_server, etcd_health, nodes
 from pawl.core.steps.controllers import release_lease
 from pawl.core.steps.cordons import uncordon
+from pawl.core.steps.drain_checks import pass_checks
 from pawl.core.steps.groups.control import GroupControl, observe_cluster, polled_nodes
 from pawl.core.steps.groups.deletion_checks import (
     existing_hosts,
@@ -32,7 +34,6 @@ from pawl.core.steps.groups.deletion_checks import (
 )
 from pawl.core.steps.groups.successor import POLL_SECONDS, unhealthy_reason
 from pawl.core.steps.node_checks import DRAINED, has_no_local_data, has_no_pods
-from pawl.core.steps.storage import wait_for_storage
 
 LOST_SECONDS = 90.0
 """How long pawl waits for the Node of a vanished machine to stop reporting. Kubernetes detects that
@@ -55,7 +56,7 @@ async def drain_node(ctx: Context, action: ReplaceMachine, *, has_served: bool =
     """
     if action.node and (node := await observe_node(ctx, action.node)):
         if has_served and node.ready:
-            await wait_for_storage(ctx, node.name)
+            await pass_checks(PendingDrain(ctx, node.name), before="node")
         await gate.require(ctx, partial(has_no_local_data, ctx, node.name))
         if node.ready or ctx.has_reached(DRAINED):
             await nodes.drain_with_hooks(ctx, action, required=action.on_control_plane)
