@@ -34,9 +34,9 @@ from pawl.cli import exit_codes
 from pawl.cli.commands.plan import print_plan
 from pawl.cli.options import SWITCH
 from pawl.core.model.errors import PawlError
+from pawl.core.model.findings import Code
 from pawl.core.model.plan import decode
 from pawl.core.model.version import Minor
-from pawl.core.model.waivers import RELEASE_NOTE
 
 PLAN_ATTEMPTS, PLAN_RETRY_SECONDS = 5, 10
 COMMANDS = {"pawl": (sys.executable, "-m", "pawl"), "tools/lab": LAB_COMMAND}
@@ -242,7 +242,7 @@ def create_plan(narrator: DemoRunner, config: str, releases: Choice, *options: s
         for reason in refusal.get("refused", ()):
             print(f"  - {reason}", flush=True)
         notes = [
-            b["about"]["part"] for b in refusal.get("blockers", ()) if b["code"] == RELEASE_NOTE
+            b["about"]["part"] for b in refusal.get("blockers", ()) if b["code"] == Code.URGENT_NOTE
         ]
         if not notes:
             print(f"Retrying in {PLAN_RETRY_SECONDS} s.", flush=True)

@@ -17,7 +17,7 @@ import pytest
 import yaml
 
 from lab.cluster import Lab
-from pawl.cli.commands.plan import UNAVAILABLE_DATA_CODES
+from pawl.core.model.findings import Code, Trait
 from support.lab.machines import LabMaker
 from support.lab.pawl_process import RECOVERY_TIMEOUT_SECONDS, Pawl
 
@@ -157,7 +157,7 @@ def refused(pawl: Pawl) -> list[str]:
     result = pawl.when_healthy("plan", *TO, "-o", "json")
     assert result.returncode == 2, result.stdout + result.stderr
     reasons = list(json.loads(result.stdout)["refused"])
-    assert [r for r in reasons if r.startswith(tuple(UNAVAILABLE_DATA_CODES))] == []
+    assert [r for r in reasons if r.startswith(tuple(Code.having(Trait.UNREAD)))] == []
     return reasons
 
 

@@ -18,11 +18,10 @@ from pawl.core.model.events import StepDone
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState, Node, Unread
 from pawl.core.model.facts.groups import Group, GroupProgress, GroupRole, Machine, Replacement
-from pawl.core.model.findings import Subject, finding
+from pawl.core.model.findings import Code, Subject, finding
 from pawl.core.model.kube.facts import Volume, Workloads
 from pawl.core.model.plan import Target
 from pawl.core.ports.kube import Pod
-from pawl.core.rules.deletions import UNFINISHED
 from pawl.core.steps.groups import deletion_checks, ownership
 from pawl.core.steps.groups.control import GroupControl
 from pawl.core.steps.node_checks import DRAINED
@@ -238,7 +237,12 @@ async def test_unknown_location_of_etcd_can_be_waived(etcd_access: bool) -> None
         action: Any = ctx.step.action
         # Access to etcd can return, so only its absence makes a waiver the remedy.
         assert ("PAWL-G017" in str(await deletion_checks.has_no_member(ctx, action))) != etcd_access
-        waive(ctx, finding("G017", Subject("group", "control-plane"), "may run etcd.", ""))
+        waive(
+            ctx,
+            finding(
+                Code.GROUP_MAY_RUN_ETCD, Subject("group", "control-plane"), "may run etcd.", ""
+            ),
+        )
         assert await deletion_checks.has_no_member(ctx, action) == HOLDS
 
 
@@ -474,8 +478,8 @@ async def test_established_machines_accumulate_in_their_own_group() -> None:
 @virtual
 async def test_plan_can_list_a_replacement_as_unfinished() -> None:
     async with replacing("worker", OLD) as ctx:
-        other = finding("G017", Subject("group", "default"), ".", "")
-        listed = replace(other, code=UNFINISHED, uid=ADDED.id)
+        other = finding(Code.GROUP_MAY_RUN_ETCD, Subject("group", "default"), ".", "")
+        listed = replace(other, code=Code.REPLACEMENT_UNFINISHED, uid=ADDED.id)
         ctx.plan = replace(ctx.plan, findings=(other, listed))
         assert ownership.is_selected(ctx, ADDED)
         assert not ownership.is_selected(ctx, replace(ADDED, id="other"))

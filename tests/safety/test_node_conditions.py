@@ -10,14 +10,13 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.core.drain.execution.move_checks import unread_workloads
-from pawl.core.drain.planning.replicated_storage import UNHEALTHY
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.formats.workloads.collector import BARE
 from pawl.core.model.actions import ReplaceMachine, UpgradeNode
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.findings import Subject, finding
+from pawl.core.model.findings import Code, Subject, finding
 from pawl.core.model.kube import facts
 from pawl.core.model.kube.storage import StorageItem
 from pawl.core.ports.kube import Pod
@@ -134,7 +133,7 @@ async def test_node_that_cannot_be_drained_must_be_empty(
     async with step_context() as ctx:
         with_pods(ctx, pod)
         if is_waived:
-            waive(ctx, finding("W105", "pod n/a", "is unmanaged.", ""))
+            waive(ctx, finding(Code.UNMANAGED_POD, "pod n/a", "is unmanaged.", ""))
         assert outcome(await node_checks.has_no_pods(ctx, NODE)) == expected
 
 
@@ -180,7 +179,13 @@ async def test_unreadable_storage_blocks_a_deletion_unless_it_is_waived() -> Non
         with_storage(ctx, Unreachable("forbidden"), item)
         assert "Longhorn" in str(verdict := await node_checks.has_no_local_data(ctx, NODE))
         assert outcome(verdict) == "unknown"
-        waive(ctx, replace(finding("W000", Subject(name=item.subject), ".", ""), code=UNHEALTHY))
+        waive(
+            ctx,
+            replace(
+                finding(Code.WORKLOADS_UNREAD, Subject(name=item.subject), ".", ""),
+                code=Code.STORAGE_UNHEALTHY,
+            ),
+        )
         assert "volumes on" in str(verdict := await node_checks.has_no_local_data(ctx, NODE))
         assert outcome(verdict) == "unknown"
         waive(ctx, unread_workloads("PersistentVolumeClaim", "forbidden"))
@@ -206,7 +211,7 @@ async def test_local_volume_without_an_affinity_is_on_the_node_of_its_pod(
     async with step_context() as ctx:
         with_storage(ctx, volumes, pods=SimpleNamespace(pods=(pod,), gaps=gaps))
         if is_waived:
-            waive(ctx, finding("W106", Subject("PersistentVolume", "v"), ".", ""))
+            waive(ctx, finding(Code.LOCAL_DATA, Subject("PersistentVolume", "v"), ".", ""))
         assert outcome(await node_checks.has_no_local_data(ctx, NODE)) == expected
 
 

@@ -20,7 +20,7 @@ from pawl.check.rollback.objects import ObjectCheck
 from pawl.check.rollback.versions import Downgrade
 from pawl.core.model.errors import ConfigError, Refused, Unreachable
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.plan import Origin, Plan, Target
 from pawl.core.model.rehearsal import Rehearsal, Verdict
 from pawl.core.model.upgrade_record import AddOnChange, PreviousVersions
@@ -160,7 +160,9 @@ async def test_immediate_rollback_rehearses_just_before_the_api_servers() -> Non
     assert plan.step(f"rollback/control-plane/{OLD}/readiness").action.rehearse
 
     async def fail(_: object, rollback: Plan, *, rehearse: bool) -> tuple[list[Finding], str]:
-        return [finding("B007", "Deployment shop/web", "cannot create pods.", "")] * rehearse, ""
+        return [
+            finding(Code.OLD_VERSION_FAILS, "Deployment shop/web", "cannot create pods.", "")
+        ] * rehearse, ""
 
     session.rollback_findings = fail
     assert "PAWL-B007" in (await run_plan(cluster, plan, session=session)).why

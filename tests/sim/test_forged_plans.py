@@ -23,7 +23,7 @@ from pawl.core.decision.approvals import approval_names
 from pawl.core.model.actions import BackupEtcd, Preflight, Soak, UpgradeEtcdMember
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import Backup, BackupRecord, RunStarted, StepStarted, of_type
-from pawl.core.model.findings import finding
+from pawl.core.model.findings import Code, finding
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.plan import Plan, Step, Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
@@ -69,7 +69,9 @@ def other_checksums(original: Plan, *, released: bool) -> Plan:
     return replace(original, binaries=tuple(rows))
 
 
-WAIVED = replace(finding("W105", "pod shop/db", "is bare", ""), waived="waived by nobody")
+WAIVED = replace(
+    finding(Code.UNMANAGED_POD, "pod shop/db", "is bare", ""), waived="waived by nobody"
+)
 FORGERIES: dict[str, Callable[[Plan], Plan]] = {
     "flags": lambda p: replace(p, graceful_stops={"cp-1": GracefulStop(flags=("--profiling=1",))}),
     "no backup": lambda p: without(p, BackupEtcd),

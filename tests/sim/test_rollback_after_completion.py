@@ -15,7 +15,7 @@ from pawl.check.changelog.facts import ApiFacts
 from pawl.core.model.errors import Refused, Unreachable
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.facts.host_config import Document, HostUse, Setting
-from pawl.core.model.findings import finding
+from pawl.core.model.findings import Code, finding
 from pawl.core.model.kube.facts import PodShape, Workloads
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.config import KubesprayConfig
@@ -202,7 +202,9 @@ async def test_rollback_repairs_the_workers_that_the_new_kubelet_broke() -> None
 @virtual
 async def test_rollback_lists_current_drain_blockers_and_drops_old_waivers() -> None:
     cluster = small_cluster()
-    waived = replace(finding("W105", "pod shop/debug", "", ""), waived="only for this upgrade")
+    waived = replace(
+        finding(Code.UNMANAGED_POD, "pod shop/debug", "", ""), waived="only for this upgrade"
+    )
     plan = replace(build_plan(cluster, Target(kubernetes="1.37.0")), findings=(waived,))
     await complete(cluster, plan.with_digest(), RUN)
     database = Deployment(namespace="shop", name="db", replicas=2, minimum=2, kind="StatefulSet")

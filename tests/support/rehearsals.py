@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from pawl.core.engine.run_journal import APPROVALS
 from pawl.core.model.events import Rehearsed
-from pawl.core.model.findings import finding
+from pawl.core.model.findings import Code, finding
 from pawl.core.model.plan import Plan
 from pawl.core.model.rehearsal import Rehearsal, StageResult, Verdict
 from pawl.core.ports.journal import Journal
@@ -27,7 +27,11 @@ FAILED_ROLLBACK = replace(
             version="1.36.0",
             hop="1.37.0",
             status="failed",
-            findings=(finding("R002", "Widget shop/<b>x</b>", "cannot be read", "Delete it."),),
+            findings=(
+                finding(
+                    Code.OBJECTS_UNLISTABLE, "Widget shop/<b>x</b>", "cannot be read", "Delete it."
+                ),
+            ),
         ),
     ),
 )

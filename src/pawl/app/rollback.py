@@ -25,6 +25,7 @@ from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.actions import InstallAddOn, UpgradeAddOns, UpgradeKubeProxy
 from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.errors import Refused
+from pawl.core.model.findings import Code
 from pawl.core.model.plan import Origin, Plan, Target
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.upgrade_record import Part
@@ -217,7 +218,7 @@ async def plan_node_rollback(cluster: Cluster, run: str) -> Plan:
             plan = await plan_for_target(cluster, state, target, Origin(run=run, plan=view.plan))
     if plan is None:
         reason = (
-            "PAWL-P008 No node has been changed yet, so no node can be rolled back. Run "
+            f"{Code.NO_ROLLBACK} No node has been changed yet, so no node can be rolled back. Run "
             "`pawl rollback` to preview a complete rollback."
         )
         raise Refused([reason])

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.plural import abbreviate, counted
 from pawl.rehearsal.objects import (
     Json,
@@ -25,28 +25,6 @@ from pawl.rehearsal.objects import (
     is_generated,
 )
 
-CODES = {
-    "R001": "Fix the other findings of this stage first. Then search the release notes for the "
-    "error and the component's flags, and rehearse the latest patch release.",
-    "R002": "Before the upgrade, rewrite the objects in a current API version or delete them. If "
-    "no API serves them, delete their keys with etcdctl.",
-    "R003": "Rehearse the latest patch release, or plan for the restart of this workload.",
-    "R004": "Fix the named policy or fields. If none is named, check the admission plugins.",
-    "R005": "Fix the named policy or fields. If none is named, check the admission plugins.",
-    "R006": "The API server may not start while the webhook is unavailable. Exclude these "
-    "resources from the webhook's rules, or exclude the user system:apiserver with "
-    "`matchConditions`.",
-    "R007": "If a client needs this access, grant it with a role and binding of your own.",
-    "R008": "Fix the other findings of this stage, or be prepared to restore an etcd snapshot.",
-    "R009": "Back up these objects. Migrate them if their API is removed, and otherwise rehearse "
-    "the latest patch release.",
-    "R010": "Check the release notes, and rehearse the latest patch release.",
-    "R011": "No action is needed, unless a GitOps tool reports these changes as drift.",
-    "R012": "To read the warning, run `kubectl apply --dry-run=server` after the upgrade.",
-}
-"""The remedy for each finding code. docs/reference/findings.md describes the codes."""
-_SEVERITIES = dict.fromkeys(("R001", "R002", "R003", "R004", "R008", "R009"), Severity.BLOCKER)
-_SEVERITIES |= dict.fromkeys(("R011", "R012"), Severity.INFO)
 PERSISTENT_REJECTIONS = 3
 """A controller retries a rejected write, so fewer rejections than this indicate a race."""
 _RBAC, _FLOW_CONTROL = "rbac.authorization.k8s.io", "flowcontrol.apiserver.k8s.io"
@@ -66,16 +44,8 @@ _SYSTEM_RECORDS = {
 """The resources that the control plane itself creates and deletes, without owner references."""
 _IGNORED_FIELDS = {"status", "metadata.resourceVersion", "metadata.generation", "spec.taints"}
 _IGNORED_FIELDS |= {"metadata.managedFields"}
-_Problem = tuple[str, str, str]
+_Problem = tuple[Code, str, str]
 """The code, subject and message of a finding."""
-
-
-def new_finding(code: str, subject: str, message: str, *, warn: bool = False) -> Finding:
-    """Return a finding with the remedy and severity of its code, or a warning if `warn` is set."""
-    severity = Severity.WARNING if warn else _SEVERITIES.get(code, Severity.WARNING)
-    return Finding(
-        code=f"PAWL-{code}", severity=severity, subject=subject, message=message, remedy=CODES[code]
-    )
 
 
 class Comparison(msgspec.Struct, frozen=True, kw_only=True):
@@ -108,11 +78,11 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
         ]
         warning_codes = set()
         if self.is_rollback:
-            warning_codes.add("R003")
+            warning_codes.add(Code.WORKLOAD_RESTARTED)
         else:
             found += (*self._changes(), *self._new_warnings())
         return [
-            new_finding(
+            finding(
                 code,
                 subject,
                 f"{problem} after {self.stage}",
@@ -172,13 +142,17 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
                 [key.path for key in keys or self.after.stored_objects(resource)], 10
             )
             cause = f"HTTP status {self.after.unlistable[resource]}; objects: {names or 'none'}"
-            yield "R002", f"resource {resource}", f"cannot be listed ({cause})"
+            yield Code.OBJECTS_UNLISTABLE, f"resource {resource}", f"cannot be listed ({cause})"
 
     def _restarts(self) -> Iterator[_Problem]:
         for workload, pods in self.restarted().items():
             users = sorted({self.after.deleted_by.get(pod, "a controller") for pod in pods})
             cause = f"{' and '.join(users)} deletes {counted(len(pods), 'pod')}"
-            yield "R003", workload, f"is restarted ({cause if pods else 'its revision changes'})"
+            yield (
+                Code.WORKLOAD_RESTARTED,
+                workload,
+                f"is restarted ({cause if pods else 'its revision changes'})",
+            )
 
     def _new_outcomes(self) -> Iterator[tuple[str, str, Outcome, tuple[Outcome, Outcome]]]:
         """Yield the action, subject, outcome and earlier outcomes of each repeated probe."""
@@ -198,16 +172,16 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
         for (action, reason, _), subjects in groups.items():
             subject = abbreviate(subjects, 10)
             if action == "pod":
-                yield "R004", subject, f"can no longer create pods ({reason})"
+                yield Code.PODS_REJECTED, subject, f"can no longer create pods ({reason})"
             else:
-                yield "R005", subject, f"can no longer be {action}d ({reason})"
+                yield Code.OBJECT_REJECTED, subject, f"can no longer be {action}d ({reason})"
 
     def _startup_webhooks(self) -> Iterator[_Problem]:
         calls = self.after.startup_calls - self.control.webhook_calls - self.before.startup_calls
         for webhook, group in itertools.groupby(sorted(calls), key=lambda call: call[0]):
             resources = ", ".join(resource for _, resource in group)
             problem = f"has `failurePolicy: Fail` and is called for {resources}"
-            yield "R006", webhook, f"{problem} while the API server is starting"
+            yield Code.STARTUP_WEBHOOK, webhook, f"{problem} while the API server is starting"
 
     def _lost_permissions(self) -> Iterator[_Problem]:
         for key, old in self.before.objects.items():
@@ -218,7 +192,11 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
             lost = sorted(each for each in _grants(old) if not _is_covered(each, granted))
             control = _grants(self.control.objects.get(key, {}))
             if names := [" ".join(filter(None, each)) for each in lost if each in control]:
-                yield "R007", self.before.subject(key), f"no longer includes {abbreviate(names, 5)}"
+                yield (
+                    Code.PERMISSION_LOST,
+                    self.before.subject(key),
+                    f"no longer includes {abbreviate(names, 5)}",
+                )
 
     def lost_keys(self) -> Iterator[Key]:
         """Yield the objects that are gone, terminating or recreated, apart from routine cleanup."""
@@ -258,7 +236,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
                 state = f"deleted by {' and '.join(users)}" if users else "deleted"
             names = f"{counted(len(keys), 'object')} ({abbreviate([k.path for k in keys], 10)})"
             problem = f"has {names} that {'is' if len(keys) == 1 else 'are'} {state}"
-            problems["R009", f"resource {resource}", problem] = is_expected
+            problems[Code.OBJECTS_LOST, f"resource {resource}", problem] = is_expected
         return problems
 
     def _lost_endpoints(self) -> Iterator[_Problem]:
@@ -268,7 +246,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
         restarted = {pod for pods in self.restarted().values() for pod in pods}
         for service, pods in sorted(lost):
             if service not in remaining and service != "default/kubernetes" and pods - restarted:
-                yield "R009", f"Service {service}", "loses all its endpoints"
+                yield Code.OBJECTS_LOST, f"Service {service}", "loses all its endpoints"
 
     def _stuck_controllers(self) -> Iterator[_Problem]:
         known = self.control.rejected_writes.keys() | self.before.rejected_writes.keys()
@@ -282,7 +260,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
         for write, problem in sorted(problems.items()):
             source = self.after.denied_by.get(write)
             cause = f" (denied by {source})" if source else ""
-            yield "R010", f"controller {write.user}", problem + cause
+            yield Code.CONTROLLER_STUCK, f"controller {write.user}", problem + cause
 
     def _changes(self) -> Iterator[_Problem]:
         changed: dict[str, list[str]] = defaultdict(list)
@@ -303,10 +281,14 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
         for resource, names in sorted(changed.items()):
             objects = f"{counted(len(names), 'object')} ({abbreviate(names)})"
             problem = f"has changes to {abbreviate(sorted(paths[resource]), 5)} in {objects}"
-            yield "R011", f"resource {resource}", problem
+            yield Code.OBJECTS_CHANGED, f"resource {resource}", problem
         if bootstrap:
             counts = ", ".join(counted(count, noun) for noun, count in sorted(bootstrap.items()))
-            yield "R011", "default RBAC and flow control configuration", f"has {counts}"
+            yield (
+                Code.OBJECTS_CHANGED,
+                "default RBAC and flow control configuration",
+                f"has {counts}",
+            )
 
     def _new_warnings(self) -> Iterator[_Problem]:
         warned: dict[tuple[str, str], set[str]] = defaultdict(set)
@@ -315,7 +297,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
                 warned[subject.partition(" ")[0], path].add(subject.partition(" ")[2])
         for (kind, path), names in sorted(warned.items()):
             problem = f"causes a new API warning{f' about {path}' if path else ''}"
-            yield "R012", f"{kind} {abbreviate(sorted(names))}", problem
+            yield Code.NEW_API_WARNING, f"{kind} {abbreviate(sorted(names))}", problem
 
 
 def changed_fields(old: Any, new: Any, path: str = "") -> Iterator[str]:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.version import Minor
 from pawl.core.rules.rollback_findings import field_finding, hidden_object, is_system_object
 from pawl.rehearsal.comparison import Comparison
@@ -14,12 +14,18 @@ from pawl.rehearsal.inputs import Inputs
 from pawl.rehearsal.objects import is_generated, lost_fields
 
 _BACK_UP = "Save the manifests and delete the objects. Create them again after the rollback."
-_REJECTED = "B007", "Change the named fields or policy so that the old version accepts the object."
-_BLOCKERS = {
-    "PAWL-R001": ("B007", "Fix the other findings, and remove settings that need the new version."),
-    "PAWL-R002": ("B001", _BACK_UP),
-    "PAWL-R004": _REJECTED,
-    "PAWL-R005": _REJECTED,
+_REJECTED = (
+    Code.OLD_VERSION_FAILS,
+    "Change the named fields or policy so that the old version accepts the object.",
+)
+_BLOCKERS: dict[str, tuple[Code, str]] = {
+    Code.COMPONENT_EXITS: (
+        Code.OLD_VERSION_FAILS,
+        "Fix the other findings, and remove settings that need the new version.",
+    ),
+    Code.OBJECTS_UNLISTABLE: (Code.ROLLBACK_LOSES_DATA, _BACK_UP),
+    Code.PODS_REJECTED: _REJECTED,
+    Code.OBJECT_REJECTED: _REJECTED,
 }
 """The code and remedy that replace those of a finding that blocks a rollback."""
 
@@ -34,7 +40,7 @@ def readiness_findings(
         if each.code in _BLOCKERS:
             code, remedy = _BLOCKERS[each.code]
             yield finding(code, _subject(each.subject), each.message, remedy)
-        elif each.code == "PAWL-R003":
+        elif each.code == Code.WORKLOAD_RESTARTED:
             yield replace(each, about=_subject(each.subject), remedy="Plan for this restart.")
         elif not each.subject.startswith("resource "):  # Lost objects are reported individually.
             yield each
@@ -43,7 +49,9 @@ def readiness_findings(
             continue
         subject = _subject(before.subject(key))
         if key.resource in after.resources:
-            yield finding("B001", subject, f"is deleted after {comparison.stage}", _BACK_UP)
+            yield finding(
+                Code.ROLLBACK_LOSES_DATA, subject, f"is deleted after {comparison.stage}", _BACK_UP
+            )
         else:
             yield hidden_object(subject, old)
     for name, path, source in sorted(set(_dropped_fields(comparison))):

@@ -14,12 +14,12 @@ import msgspec
 from msgspec.structs import replace
 
 from pawl.core.model.facts import flags
-from pawl.core.model.findings import Severity
+from pawl.core.model.findings import Code, Severity, finding
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.rehearsal import Rehearsal, StageName, StageResult, Verdict
 from pawl.rehearsal import probes
 from pawl.rehearsal.client import find_unreadable, observe
-from pawl.rehearsal.comparison import Comparison, new_finding
+from pawl.rehearsal.comparison import Comparison
 from pawl.rehearsal.control_plane import SandboxControlPlane
 from pawl.rehearsal.inputs import ControlPlane, Inputs
 from pawl.rehearsal.messages import StageProgress
@@ -235,7 +235,7 @@ class StageRunner:
             after = self._settle_and_observe(stage)
         except ComponentFailure as failure:
             problem = f"fails after {description}: it {failure.problem}"
-            findings.append(new_finding("R001", failure.component, problem))
+            findings.append(finding(Code.COMPONENT_EXITS, failure.component, problem))
             after = self._observe_failure(stage, failure)
         comparison = Comparison(
             control=self._control,
@@ -270,12 +270,12 @@ class StageRunner:
         planned = self._roll_back_from_emulation(stage, result)
         if planned is None or not _has_worked(planned):
             findings = (*strict.findings, *(planned.findings if planned else ()))
-            findings = (*dict.fromkeys(findings), new_finding("R008", subject, problem))
+            findings = (*dict.fromkeys(findings), finding(Code.ROLLBACK_FAILS, subject, problem))
             return replace(strict, status="failed", findings=findings)
         problem += " after finalization, but works before it"
         warnings = (
             replace(each, severity=Severity.WARNING) if each.is_blocking else each
-            for each in (*strict.findings, new_finding("R008", subject, problem))
+            for each in (*strict.findings, finding(Code.ROLLBACK_FAILS, subject, problem))
         )
         return replace(planned, findings=tuple(dict.fromkeys((*planned.findings, *warnings))))
 

@@ -14,7 +14,7 @@ from pawl.core.engine.executor import StepExecutor
 from pawl.core.engine.run_journal import RunListener
 from pawl.core.engine.runner import Runner, StopRequest
 from pawl.core.model.events import Approved, Paused, Resumed, RunEnded
-from pawl.core.model.findings import finding
+from pawl.core.model.findings import Code, finding
 from pawl.core.model.plan import Plan, Target
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.simulator.checksums import plan_with_checksums
@@ -108,7 +108,7 @@ def plan_with_drain_forecast(cluster: SimCluster, target: Target, **more: Any) -
 
 def waiving_unread(plan: Plan, source: str) -> Plan:
     """Return the plan with a waiver that permits drains while a resource list is unreadable."""
-    unread = finding("W000", f"workloads of {source}", "could not be read.", "")
+    unread = finding(Code.WORKLOADS_UNREAD, f"workloads of {source}", "could not be read.", "")
     return replace(plan, findings=(*plan.findings, replace(unread, waived="tested"))).with_digest()
 
 

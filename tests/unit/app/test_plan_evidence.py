@@ -44,7 +44,7 @@ from pawl.core.model.facts.add_ons import CLOUD_CONTROLLER_UNIT, unit_add_ons
 from pawl.core.model.facts.cluster import ClusterState, Controller, Installed, Unread
 from pawl.core.model.facts.host_config import FlagRejection, FlagUse, HostUse
 from pawl.core.model.facts.workloads import AddOn
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.release_notes import Acknowledgement
@@ -271,7 +271,7 @@ def test_unread_host_makes_the_result_incomplete(tmp_path: Path) -> None:
         planned(session)
     codes = {r.split(" ", 1)[0] for r in caught.value.reasons}
     assert codes == {"PAWL-U012"}, "release notes are evaluated once the host can be read"
-    unread = [finding(code, "x", "y", "z") for code in ("U012", "H001")]
+    unread = [finding(code, "x", "y", "z") for code in (Code.CONFIG_UNREAD, Code.STATE_UNREAD)]
     assert refusal_code(Refused(["a host printed (PAWL-E001)."], unread)) == 3
     assert refusal_code(caught.value) == 3
 

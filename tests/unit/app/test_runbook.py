@@ -16,7 +16,7 @@ from pawl.check.ownership import OwnerRule, Ownership
 from pawl.cli.commands.demo import NEW, SCENARIOS
 from pawl.cli.main import main
 from pawl.core.model.errors import Refused
-from pawl.core.model.findings import Subject, finding
+from pawl.core.model.findings import Code, Subject, finding
 from pawl.core.model.plan import Plan, Source, Target
 from pawl.core.model.version import Minor, minor_of
 from pawl.core.planning.kubectl import kubectl_advice
@@ -77,14 +77,14 @@ def test_blocker_is_assigned_to_its_owner(subject: Subject | str, owner: str) ->
     web = WorkloadFact(kind="Deployment", namespace="shop", name="web", owner="web")
     facts = InventoryFacts(workloads=(web,), namespace_owners={"shop": "shop"})
     lookup = owner_lookup(facts, Ownership(rules=(OwnerRule(owner="edge", kind="Ingress"),)))
-    blocker = finding("S001", subject, "is outdated.", "Fix it.", where="file:1")
+    blocker = finding(Code.API_REMOVED, subject, "is outdated.", "Fix it.", where="file:1")
     text = render_refusal("prod", Refused([blocker.sentence()], [blocker]), lookup)
     assert f"## {owner}\n\n- [ ] PAWL-S001" in text
 
 
 def test_cluster_data_does_not_become_markup() -> None:
     hostile = "x\n# y <script> [a](//b) ![a](//b) ``` `"
-    blocker = finding("S001", Subject.of("pod", "a/b"), hostile, "")
+    blocker = finding(Code.API_REMOVED, Subject.of("pod", "a/b"), hostile, "")
     text = render_refusal("prod", Refused([blocker.sentence()], [blocker]), lambda *_: hostile)
     html = MarkdownIt().render(text)
     assert [html.count(tag) for tag in ("<h1", "<script", "<a ", "<img")] == [1, 0, 0, 0]

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
 
 from pawl.app.check import waivers
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.findings import Code, Trait
 from pawl.core.model.release_notes import Acknowledgement
-from pawl.core.model.waivers import WAIVABLE_EXCEPTIONS, Waiver
+from pawl.core.model.waivers import Waiver
 
 TODAY = "2027-01-01"
 
@@ -45,5 +47,9 @@ def test_acknowledgment_needs_an_author(tmp_path: Path) -> None:
     assert waivers.load_acknowledgments(file)[0].at == TODAY
 
 
-def test_file_accepts_every_waivable_code() -> None:
-    assert set(WAIVABLE_EXCEPTIONS) <= waivers.known_codes()
+def test_file_accepts_every_waivable_code(tmp_path: Path) -> None:
+    codes = sorted(map(str, Code.having(Trait.WAIVABLE)))
+    entry = {"subject": "a", "owner": "ada", "expires": TODAY, "reason": "accepted"}
+    file = tmp_path / "waivers.yaml"
+    file.write_text(json.dumps({"waivers": [entry | {"code": code} for code in codes]}))
+    assert [waiver.code for waiver in waivers.load(file).by_code] == codes

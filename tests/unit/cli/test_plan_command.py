@@ -24,7 +24,7 @@ from pawl.core.model.errors import ConfigError, Refused
 from pawl.core.model.events import AnyEvent, RunEnded, RunStarted, StepDone, StepStarted
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState, Unread
-from pawl.core.model.findings import finding
+from pawl.core.model.findings import Code, finding
 from pawl.core.model.plan import Plan, decode, encode
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import planner, render
@@ -154,7 +154,7 @@ def test_only_unread_sources_make_exit_code_3() -> None:
     with pytest.raises(Refused) as caught:
         make_plan(parse_goal(to="1.37.0"), incomplete)
     assert refusal_code(caught.value) == 3
-    blockers = [finding(code, "x", "y", "z") for code in ("E001", "H001")]
+    blockers = [finding(code, "x", "y", "z") for code in (Code.ETCD_MEMBER_DOWN, Code.STATE_UNREAD)]
     assert refusal_code(Refused(["PAWL-H001 y"], blockers)) == 2
 
 

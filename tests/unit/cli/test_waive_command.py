@@ -12,7 +12,7 @@ from pawl.app.check import waivers
 from pawl.cli.main import main
 from pawl.core.model import waivers as accept
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.findings import finding
+from pawl.core.model.findings import Code, finding
 from support.pki import CONFIG
 
 EXISTING = "code: PAWL-U003, owner: ada, expires: 2099-01-01, reason: rebuilt"
@@ -35,16 +35,16 @@ def pawl(*words: str) -> object:
 
 @pytest.mark.parametrize("subject", ["pod shop/debug", "-x [a]* $(id) 'b'; ?"])
 def test_command_in_a_refusal_waives_exactly_that_finding(file: Path, subject: str) -> None:
-    blocker = finding("W105", subject, "has no controller.", "Delete the pod.")
-    other = finding("W105", subject.replace("*", "y").replace("debug", "db"), "", "")
+    blocker = finding(Code.UNMANAGED_POD, subject, "has no controller.", "Delete the pod.")
+    other = finding(Code.UNMANAGED_POD, subject.replace("*", "y").replace("debug", "db"), "", "")
     (command,) = re.findall(r"`pawl (check waive .*)`", accept.format_blocker(blocker))
     assert pawl(*shlex.split(command), "--expires", "2099-01-01") == 0
     marked, _ = accept.apply([blocker, other], waivers.load(file).by_code, "2027-01-01")
     assert [f.is_blocking for f in marked] == [False, True]
 
 
-@pytest.mark.parametrize("code", ["E001", "K001"])
-def test_refusal_offers_no_waiver_for_a_finding_that_cannot_be_waived(code: str) -> None:
+@pytest.mark.parametrize("code", [Code.ETCD_MEMBER_DOWN, Code.URGENT_NOTE])
+def test_refusal_offers_no_waiver_for_a_finding_that_cannot_be_waived(code: Code) -> None:
     assert "pawl check waive" not in accept.format_blocker(
         finding(code, "etcd", "is down.", "Start it.")
     )

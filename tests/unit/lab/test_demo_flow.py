@@ -9,12 +9,12 @@ import pytest
 from lab.demo import DemoRunner, create_plan
 from lab.demo_releases import Choice
 from pawl.cli.exit_codes import REFUSED
+from pawl.core.model.findings import Code
 from pawl.core.model.plan import encode
-from pawl.core.model.waivers import RELEASE_NOTE
 from pawl.simulator.cluster import SimCluster
 from support.sim.harness import build_plan, virtual
 
-NOTE = json.dumps({"blockers": [{"code": RELEASE_NOTE, "about": {"part": "138572-57d9d1"}}]})
+NOTE = json.dumps({"blockers": [{"code": Code.URGENT_NOTE, "about": {"part": "138572-57d9d1"}}]})
 
 
 class ScriptedRunner(DemoRunner):

@@ -17,7 +17,7 @@ from cyclopts import CoercionError, CycloptsError, MissingArgumentError
 
 from pawl.cli.application import app
 from pawl.cli.command_list import COMMANDS, SUBCOMMANDS
-from pawl.core.model import waivers
+from pawl.core.model.findings import Code, Trait
 from pawl.core.model.settings.config import Config
 from support.paths import ROOT
 
@@ -49,6 +49,11 @@ def strings(node: ast.AST) -> Iterator[tuple[int, str]]:
 
 TREES = {path.relative_to(SOURCE): ast.parse(path.read_text()) for path in SOURCE.rglob("*.py")}
 MESSAGES = [(f"{path}:{n}", text) for path, tree in TREES.items() for n, text in strings(tree)]
+MESSAGES += [(code.name, code.remedy) for code in Code]
+
+
+def _is_code(node: ast.AST) -> bool:
+    return isinstance(node, ast.Attribute) and getattr(node.value, "id", "") == "Code"
 
 
 def commands(text: str) -> list[str]:
@@ -120,11 +125,12 @@ def test_remedy_offers_a_waiver_only_for_findings_that_can_be_waived() -> None:
             texts = [
                 text_of(value) or "" for value in (*call.args, *(k.value for k in call.keywords))
             ]
-            codes = [text for text in texts if re.fullmatch(r"[A-Z]\d{3}", text)]
+            codes = [arg.attr for arg in call.args if _is_code(arg)]
             if any(re.search(r"\bwaive", text, re.I) for text in texts):
-                offers.update(f"PAWL-{code}" for code in codes)
+                offers.update(Code[name] for name in codes)
+    offers.update(code for code in Code if re.search(r"\bwaive\b", code.remedy, re.I))
     assert offers
-    assert [code for code in sorted(offers) if not waivers.is_waivable(code)] == []
+    assert [code for code in sorted(offers) if Trait.WAIVABLE not in code.traits] == []
 
 
 def test_findings_reference_states_the_harm_of_every_blocker() -> None:

@@ -15,7 +15,7 @@ from pawl.check.lint.object_info import ObjectInfo
 from pawl.check.scan.rules import KUBEADM_CONFIG
 from pawl.core.formats.yaml_node import Node
 from pawl.core.model.facts.flags import value_of
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.version import Minor
 from pawl.core.release_data.store import ReleaseData
 from pawl.core.rules import skew
@@ -80,11 +80,9 @@ def check_present(text: str) -> Iterator[Finding]:
     """Yield a finding if kubeadm's YAML contains no ClusterConfiguration."""
     if all(document.text("kind") != KIND for document in documents_in(Node(text, 0))):
         yield finding(
-            "H014",
+            Code.FILE_MISSING,
             "ConfigMap kube-system/kubeadm-config",
             f"contains no {KIND}, which `kubeadm upgrade` requires.",
-            "Recreate it on a control plane node with the settings of that node's static pods: "
-            "kubeadm init phase upload-config kubeadm --config FILE.",
         )
 
 

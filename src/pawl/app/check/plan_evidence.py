@@ -34,7 +34,7 @@ from pawl.core.model.errors import PawlError, Refused, StepFailed, Unreachable
 from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.facts.host_config import FlagRejection, HostUse
-from pawl.core.model.findings import Finding
+from pawl.core.model.findings import Code, Finding
 from pawl.core.model.plan import SkippedCheck, Target
 from pawl.core.model.release_notes import Acknowledgement
 from pawl.core.model.settings.layout import CLOUD_CONTROLLER, WORKER
@@ -208,7 +208,9 @@ class PreflightCollector:
                 self.session, upgrades, start, path, self.release_data
             )
         except (StepFailed, Unreachable) as error:
-            raise Refused([f"PAWL-P001 Cannot render the planned Helm charts: {error}"]) from error
+            raise Refused(
+                [f"{Code.INVALID_TARGET} Cannot render the planned Helm charts: {error}"]
+            ) from error
         return replace(evidence, charts=charts, skipped_checks=(*evidence.skipped_checks, *skipped))
 
     async def _forecast_drains(self, state: ClusterState, target: Target) -> DrainForecast:
@@ -288,7 +290,9 @@ class PreflightCollector:
         try:
             charts = await planned_chart_findings(self.session, state, upgrades, start)
         except StepFailed as error:
-            raise Refused([f"PAWL-P001 Cannot download a Helm chart: {error}"]) from error
+            raise Refused(
+                [f"{Code.INVALID_TARGET} Cannot download a Helm chart: {error}"]
+            ) from error
         replaced = {u.config.release for u in upgrades if u.installs}
         releases = (replace(r, kube_version="") if r.key in replaced else r for r in facts.releases)
         facts = replace(facts, releases=tuple(releases))

@@ -8,14 +8,11 @@ from typing import NamedTuple
 
 import msgspec
 
-from pawl.check.inventory import inventory_checks
-from pawl.check.scan.rules import CODES as SCAN_CODES
 from pawl.check.scan.rules import RULES
-from pawl.core.drain.planning.obstacles import CODES as DRAIN_CODES
 from pawl.core.model import waivers
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.findings import Code, Trait
 from pawl.core.model.release_notes import Acknowledgement
-from pawl.core.preflight.checks import CODES
 
 
 class WaiverSet(NamedTuple):
@@ -32,19 +29,14 @@ class WaiverSet(NamedTuple):
     @property
     def for_inventory(self) -> tuple[waivers.Waiver, ...]:
         """The waivers whose codes `pawl check inventory` can report."""
-        return tuple(w for w in self.by_code if w.code in inventory_checks.CODES)
-
-
-def known_codes() -> set[str]:
-    """Return every finding code that a plan can contain."""
-    return {*CODES, *SCAN_CODES.values(), *inventory_checks.CODES, *DRAIN_CODES}
+        return tuple(w for w in self.by_code if w.code in Code.having(Trait.INVENTORY))
 
 
 def load(path: Path) -> WaiverSet:
     """Load a waivers file. Raises ConfigError with a list of all invalid entries."""
     from pawl.core.adapters.yaml_file import read
 
-    found = waivers.decode(read(path), str(path), known_codes(), RULES)
+    found = waivers.decode(read(path), str(path), set(Code), RULES)
     return WaiverSet(tuple(w for w in found if w.code), tuple(w for w in found if w.rule))
 
 
@@ -64,7 +56,7 @@ def add(path: Path, added: Sequence[waivers.Waiver], today: str) -> None:
     names = ("code", "subject", "owner", "expires", "reason")
     entries = {waiver: {name: getattr(waiver, name) for name in names} for waiver in added}
     try:
-        waivers.decode([*entries.values()], str(path), known_codes())
+        waivers.decode([*entries.values()], str(path), set(Code))
     except ConfigError as error:
         problems = [problem.removeprefix("waiver 1: ") for problem in error.problems]
         raise ConfigError("pawl check waive", problems) from error

@@ -10,6 +10,7 @@ from pawl.app.gitops.versions_file import DesiredVersions
 from pawl.app.rollback_selection import rehearsal_blocker, select_rollback
 from pawl.app.rollbacks.history import History, read_history
 from pawl.core.model.errors import Refused
+from pawl.core.model.findings import Code
 from pawl.core.model.plan import KEEP, Plan, Target
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning.etcd import needs_downgrade, pending_cluster_minor
@@ -62,7 +63,7 @@ async def _revert_minor_upgrade(cluster: Cluster, desired: DesiredVersions) -> R
     if all(v.minor_line <= minor for v in rollback_limits.api_server_versions(past.state)):
         return None
     if blocker := rollback_limits.downgrade_blocker(past.state, minor):
-        raise Refused([f"PAWL-P008 {blocker} Merge a newer version."])
+        raise Refused([f"{Code.NO_ROLLBACK} {blocker} Merge a newer version."])
     for record in past.upgrades:
         change = record.kubernetes
         if record.only or not (

@@ -14,7 +14,7 @@ from pawl.core.model.errors import Refused, StepFailed
 from pawl.core.model.facts.add_ons import name_of, with_add_on
 from pawl.core.model.facts.charts import ChartPreview, PlannedChart
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plan import Plan, SkippedCheck
 from pawl.core.model.version import Minor, Version
 from pawl.core.release_data.add_on_path import Install
@@ -46,7 +46,7 @@ async def with_charts(
             listed = await cluster.add_ons.charts(add_on, found.helm.version)
         except StepFailed as error:
             raise Refused(
-                [f"PAWL-P001 Cannot list the versions of {add_on.chart}: {error}"]
+                [f"{Code.INVALID_TARGET} Cannot list the versions of {add_on.chart}: {error}"]
             ) from error
         planned = {c for a in installs if a.workload == add_on.workload for c in a.charts.items()}
         charts = dict(chart for chart in listed if not planned or chart in planned)
@@ -99,7 +99,12 @@ async def planned_chart_findings(
                 )
                 remedy = "Set another `version` for it, or upgrade it in a separate plan."
                 found.append(
-                    finding("A005", Subject.of("Helm release", add_on.release), message, remedy)
+                    finding(
+                        Code.CHART_EXCLUDES,
+                        Subject.of("Helm release", add_on.release),
+                        message,
+                        remedy,
+                    )
                 )
     return found
 

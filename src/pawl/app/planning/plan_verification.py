@@ -24,6 +24,7 @@ from pawl.app.runs.progress import Progress
 from pawl.core.engine import plan_records
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Code
 from pawl.core.model.plan import ForeignPlan, Plan
 from pawl.core.model.text import single_line
 from pawl.core.model.version import Version
@@ -33,7 +34,6 @@ from pawl.core.planning.plan_releases import installed_releases
 from pawl.core.planning.rollback.target import require_no_etcd_upgrade
 from pawl.core.release_data.table import data_version
 
-CODE = "PAWL-P006"
 MAX_LISTED_DIFFERENCES = 3
 """Maximum number of differences between two plans to list in an error message."""
 
@@ -70,9 +70,9 @@ async def verified_plan(
         own, state = await replan(cluster, plan)
     except Refused as refused:
         summary = (
-            f"{CODE} plan {plan.digest[:12]}: cannot be verified, because pawl on this machine "
-            "now refuses to plan an upgrade to the same target. Fix the following errors, then "
-            "run `pawl run` again."
+            f"{Code.UNVERIFIED_PLAN} plan {plan.digest[:12]}: cannot be verified, because pawl on "
+            "this machine now refuses to plan an upgrade to the same target. Fix the following "
+            "errors, then run `pawl run` again."
         )
         raise Refused([summary, *refused.reasons, *_data_mismatch(plan)]) from None
     if len(own.steps) == 1:  # the cluster has reached the target; only the final check is left
@@ -81,10 +81,10 @@ async def verified_plan(
     if found := differences(plan, own, state, accepted):
         command = "pawl rollback" if plan.is_rollback else plan.target.command
         reason = (
-            f"{CODE} plan {plan.digest[:12]}: this machine's planner and pawl.yaml produce a "
-            f"different plan. {' '.join(found[:MAX_LISTED_DIFFERENCES])} The cluster or the "
-            "configuration has "
-            f"changed since the plan was made, or it was edited. Make a new plan with `{command}`."
+            f"{Code.UNVERIFIED_PLAN} plan {plan.digest[:12]}: this machine's planner and pawl.yaml "
+            f"produce a different plan. {' '.join(found[:MAX_LISTED_DIFFERENCES])} The cluster or "
+            "the configuration has changed since the plan was made, or it was edited. "
+            f"Make a new plan with `{command}`."
         )
         raise Refused([single_line(reason), *_data_mismatch(plan)])
     return plan
@@ -95,8 +95,8 @@ def _data_mismatch(plan: Plan) -> list[str]:
     if plan.data_version in (0, data_version()):
         return []
     return [
-        f"PAWL-K010 The plan was made with release data {plan.data_version}, and this machine has "
-        f"{data_version()}. Install the same version of pawl on both machines."
+        f"{Code.OTHER_RELEASE_DATA} The plan was made with release data {plan.data_version}, and "
+        f"this machine has {data_version()}. Install the same version of pawl on both machines."
     ]
 
 

@@ -10,9 +10,8 @@ from pawl.core.model.actions import PublishTemplate
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import GroupProblem
-from pawl.core.model.findings import Severity
+from pawl.core.model.findings import Severity, Trait
 from pawl.core.model.plan import Plan, Step
-from pawl.core.model.waivers import is_waivable
 from pawl.core.ports.templates import Templates
 from pawl.core.preflight.checks.groups import problem_finding
 
@@ -36,7 +35,7 @@ async def require_publishable(state: ClusterState, plan: Plan, templates: Templa
         finding
         for group, problems in (await _preview(state, plan.steps, templates)).items()
         for finding in (problem_finding(group, p) for p in problems if p.kind not in _UPGRADE_ONLY)
-        if finding.severity is Severity.BLOCKER and not is_waivable(finding.code)
+        if finding.severity is Severity.BLOCKER and not finding.has(Trait.WAIVABLE)
     ]
     if blockers:
         raise Refused([blocker.sentence() for blocker in blockers], blockers)

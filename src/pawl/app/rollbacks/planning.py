@@ -18,7 +18,7 @@ from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import Refused, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.facts.kubespray import Kubespray
-from pawl.core.model.findings import Finding
+from pawl.core.model.findings import Code, Finding, Trait
 from pawl.core.model.plan import Origin, Plan, Target
 from pawl.core.model.similar_findings import merge_unread
 from pawl.core.model.version import Version
@@ -31,7 +31,6 @@ from pawl.core.planning.rollback.restore import RestoredVersions
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.preflight.rollback_checks import rollback_preflight
 from pawl.core.rules import down_components, interrupted
-from pawl.core.rules.deletions import ETCD_LOCATION
 from pawl.core.rules.excluded_workers import Exclusion, exclude
 
 
@@ -73,8 +72,8 @@ async def plan_for_target(
         make = partial(make, binaries=binaries, kubespray=kubespray)
         # The workload waivers of a completed upgrade may have expired or been revoked since.
         is_past = view.outcome == "done" and reverts_finalization(state, target)
-        codes = ETCD_LOCATION if is_past else ("PAWL-W", ETCD_LOCATION)
-        waived = [f for f in upgrade.findings if f.waived and f.code.startswith(codes)]
+        codes = {Code.GROUP_MAY_RUN_ETCD, *(() if is_past else Code.having(Trait.WORKLOAD))}
+        waived = [f for f in upgrade.findings if f.waived and f.code in codes]
     repair = partial(planner.plan_repair, state, target, cluster.config, origin, binaries=binaries)
     if restored is not None and down_components.has_outage(state):
         plan = repair(restored=restored)  # The restore needs only the binaries.

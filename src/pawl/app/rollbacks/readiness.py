@@ -30,7 +30,7 @@ from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Finding, Location, Subject, finding
+from pawl.core.model.findings import Code, Finding, Location, Subject, finding
 from pawl.core.model.plan import Plan, SkippedCheck, Step
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.model.version import Version
@@ -158,7 +158,7 @@ def _unchecked_objects(old: Version, state: ClusterState) -> Finding:
     snapshot = "begins with" if state.etcd_access else "has no access to etcd, so first take"
     new = old.minor_line + 1
     return finding(
-        "B006",
+        Code.READINESS_UNREAD,
         f"objects of Kubernetes {new}",
         f"cannot be checked, because the API is down. Kubernetes {old} hides the objects and "
         f"fields that only {new} supports, and may fail if the cluster has ever run {new + 1}.",
@@ -186,7 +186,9 @@ async def _check_settings(
         elif any(use.host == host for use in joining):
             remedy = "Remove the setting from the ConfigMap, or new nodes will fail to join."
         subject = Subject(name, host=host, part=f"{where} {problem}")
-        return finding("B004", subject, problem, remedy, warn=is_replaced, where=where)
+        return finding(
+            Code.SETTING_NEEDS_NEW, subject, problem, remedy, warn=is_replaced, where=where
+        )
 
     names, proxies = (*CONTROL_PLANE, *WORKER), api.proxies if api else ()
     uses = (*(reading.use for reading in readings), *(proxies or ()), *joining)

@@ -12,6 +12,7 @@ from pawl.app.reporting.report import recent_runs, report_on, verdict_problems
 from pawl.core.decision.cluster_status import accept_command
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
+from pawl.core.model.findings import Code
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, RunState, resume_command
 from pawl.core.ports.journal import Journal
@@ -74,7 +75,7 @@ def unreported_skips(journal: Journal, goal: Goal, plan: Plan) -> Iterator[Probl
     run covers them. That run may have used another workstation's journal."""
     if goal.kubernetes and not any(goal.overlaps(earlier) for _, earlier in recent_runs(journal)):
         for finding in plan.findings:
-            if finding.code == "PAWL-N016":
+            if finding.code == Code.WORKER_SKIPPED:
                 yield Problem(finding.sentence(), "problems")
 
 

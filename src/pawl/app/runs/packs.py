@@ -21,7 +21,7 @@ from pawl.core.adapters.command_output import save_output
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import PackResults, Paused, of_type
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.plan import Plan
 from pawl.core.model.redaction import redact_messages
 from pawl.core.model.verification import Outcome, Phase
@@ -35,12 +35,10 @@ def fault_findings(cluster: Cluster) -> Iterator[Finding]:
             target = check.machine or f"{check.namespace}/{check.selector}"
             fault = runner.manifests.get(check.name) or f"{check.chaos} on {target}"
             found = finding(
-                "P010",
+                Code.FAULT_INJECTION,
                 f"check {runner.pack.pack}/{check.name}",
                 f"injects a fault for {check.seconds:g} s {' and '.join(check.when)} the run: "
                 f"{fault}.",
-                "Approve the plan only if you accept this fault.",
-                warn=True,
             )
             uid = hashlib.sha256(msgspec.json.encode((check, fault))).hexdigest()
             yield msgspec.structs.replace(found, uid=uid)

@@ -11,7 +11,7 @@ from pawl.check.scan.facts import UnavailableSource, UnreadableObjects
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.effective_version import effective_api_server_minor
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.version import Version
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.release_data.store import ReleaseData
@@ -52,4 +52,4 @@ async def check_objects(source: ObjectSource, check: ObjectCheck) -> list[Findin
 def unread_source(source: str, why: str) -> Finding:
     """Return the finding for data that a readiness check needs and could not read."""
     remedy = "Fix the error, or check by hand that it needs nothing from the new version."
-    return finding("B006", source, f"could not be read: {why}", remedy)
+    return finding(Code.READINESS_UNREAD, source, f"could not be read: {why}", remedy)

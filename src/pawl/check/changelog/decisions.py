@@ -14,7 +14,7 @@ from pawl.check.changelog.facts import Facts
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.flags import parse_bool
 from pawl.core.model.facts.host_config import HostUse
-from pawl.core.model.findings import Location
+from pawl.core.model.findings import Code, Location
 from pawl.core.model.release_notes import ReleaseNote, Verdict
 from pawl.core.model.settings.layout import CONTROL_PLANE
 
@@ -25,9 +25,9 @@ RULES: dict[int, Rule] = {}
 the note applies to a cluster."""
 
 _ENFORCED = {
-    **dict.fromkeys((122082, 130161, 133779), "PAWL-U003"),
-    **dict.fromkeys((134298, 134744), "PAWL-U009"),
-    **dict.fromkeys((108797, 111973), "PAWL-S001"),
+    **dict.fromkeys((122082, 130161, 133779), Code.FLAG_REMOVED),
+    **dict.fromkeys((134298, 134744), Code.CGROUP_V1),
+    **dict.fromkeys((108797, 111973), Code.API_REMOVED),
 }
 """Maps the pull request number of a Kubernetes release note to the code of the preflight check that
 detects and locates the problem that the note describes."""
@@ -414,7 +414,7 @@ def _removed_apis(minor: str) -> Rule:
         uses = [
             f"{found.subject}: {found.message}"
             for found in facts.scan
-            if found.code in ("PAWL-S001", "PAWL-S010") and found.minor == minor
+            if found.code in (Code.API_REMOVED, Code.KIND_DROPPED) and found.minor == minor
         ]
         return _verdict(uses, f"the scan found no use of an API that {minor} removes")
 

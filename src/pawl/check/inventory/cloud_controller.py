@@ -13,7 +13,7 @@ from pawl.check.inventory.report import Inventory
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.add_ons import CLOUD_CONTROLLER_UNIT, release_of
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Finding, Severity, Subject, finding
+from pawl.core.model.findings import Code, Finding, Severity, Subject, finding
 from pawl.core.model.version import Minor
 from pawl.core.release_data.add_on_matrix import Addon, cloud_controller_minor
 from pawl.core.rules.add_ons import Schedule
@@ -39,7 +39,7 @@ def skew_findings(
     path = [Minor.parse(minor) for minor in inventory.path]
     if not versions and len(path) > 1 and _uses_external_provider(state):
         yield Finding(
-            code="PAWL-A003",
+            code=Code.ADD_ON_UNKNOWN,
             severity=Severity.INFO,
             subject="cloud controller manager",
             message="the cluster uses --cloud-provider=external, but pawl does not recognize its "
@@ -54,7 +54,7 @@ def skew_findings(
             namespace, kind, name = workload.split("/")
             is_replaced = has_template and kind in ("Pod", "Unit")
             yield finding(
-                "A011",
+                Code.CLOUD_CONTROLLER_SKEW,
                 Subject(kind, name, namespace),
                 violation,
                 "Make sure that the control plane's template upgrades it in each hop."

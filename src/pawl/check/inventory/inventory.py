@@ -10,7 +10,7 @@ from pawl.check.inventory.planned import with_planned_hops
 from pawl.check.inventory.report import Inventory
 from pawl.check.ownership import Ownership
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.findings import Finding
+from pawl.core.model.findings import Finding, Trait
 from pawl.core.model.version import Minor
 from pawl.core.release_data import add_on_matrix
 from pawl.core.release_data.queries import require_known_minor
@@ -78,7 +78,7 @@ def plan_findings(found: Inventory) -> tuple[Finding, ...]:
     Findings about clients of removed APIs are excluded. The inventory only has hints about those,
     whereas the scan reports them with a confidence grade (PAWL-S001, S004).
     """
-    return tuple(f for f in found.findings if f.code in inventory_checks.ADDON_CODES)
+    return tuple(f for f in found.findings if not f.has(Trait.API_CLIENT))
 
 
 def path(server: str, target: str) -> tuple[str, ...]:

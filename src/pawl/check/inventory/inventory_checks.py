@@ -1,4 +1,4 @@
-"""Derive the findings PAWL-A001 to PAWL-A010 from the inventory of API clients and add-ons.
+"""Derive the findings from the inventory of API clients and add-ons.
 
 Only known failures are blockers. Vendor compatibility matrices are often incomplete, so unsupported
 and untested combinations are warnings, which the approver of the plan accepts.
@@ -16,27 +16,13 @@ from pawl.check.inventory import compat, rbac
 from pawl.check.inventory.constraint import Constraint
 from pawl.check.inventory.facts import InventoryFacts
 from pawl.check.inventory.report import Client
-from pawl.core.model.findings import Finding, Severity, Subject
+from pawl.core.model.findings import Code, Finding, Severity, Subject, finding
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Version
 from pawl.core.release_data import add_on_matrix, corefile
 from pawl.core.release_data.rows import minor_sort_key
 from pawl.core.release_data.store import ReleaseData
 
-CODES = {
-    "PAWL-A001": "an add-on is known to fail on a Kubernetes version in the upgrade path",
-    "PAWL-A002": "an add-on does not support a Kubernetes version in the upgrade path",
-    "PAWL-A003": "the compatibility of an add-on is unknown",
-    "PAWL-A004": "an add-on's project is retired",
-    "PAWL-A005": "a Helm chart's kubeVersion excludes the target version",
-    "PAWL-A006": "the Corefile uses a setting that CoreDNS has deprecated or removed",
-    "PAWL-A007": "a client still calls a deprecated API",
-    "PAWL-A008": "an RBAC rule refers to a removed API",
-    "PAWL-A009": "a client uses an old version of client-go",
-    "PAWL-A010": "an unidentified client called a deprecated API",
-}
-ADDON_CODES = tuple(code for code in CODES if code <= "PAWL-A006")
-"""The finding codes for add-ons and Helm charts. The remaining codes are about API clients."""
 MAX_CLIENT_GO_LAG = 4
 """A client is reported if its client-go is more than this many minor versions behind.
 
@@ -94,7 +80,7 @@ def _addons(
             continue
         if addon.retired:
             yield Finding(
-                code="PAWL-A004",
+                code=Code.ADD_ON_RETIRED,
                 severity=Severity.WARNING,
                 subject=client.ref,
                 about=client.about,
@@ -128,15 +114,15 @@ def _hop_finding(client: Client, hop: compat.Hop, until: str) -> Finding | None:
     source = f" ({hop.source}, {hop.as_of})" if hop.source else ""
     match hop.verdict:
         case "breaks":
-            code, severity = "PAWL-A001", Severity.BLOCKER
+            code, severity = Code.ADD_ON_FAILS, Severity.BLOCKER
         case "unsupported" | "untested":
-            code, severity = "PAWL-A002", Severity.WARNING
+            code, severity = Code.ADD_ON_UNSUPPORTED, Severity.WARNING
             if hop.when == "after" and hop.verdict == "untested":
                 severity = Severity.INFO
         case "unknown":
-            code, severity = "PAWL-A003", Severity.INFO
+            code, severity = Code.ADD_ON_UNKNOWN, Severity.INFO
         case "supported" if hop.before:  # A later hop depends on these releases.
-            code, severity = "PAWL-A002", Severity.WARNING
+            code, severity = Code.ADD_ON_UNSUPPORTED, Severity.WARNING
         case _:
             return None
     if hop.upgrade_to:
@@ -176,7 +162,7 @@ def _charts(facts: InventoryFacts, path: Sequence[str]) -> Iterator[Finding]:
             constraint = Constraint(release.kube_version)
         except ValueError as error:
             yield Finding(
-                code="PAWL-A003",
+                code=Code.ADD_ON_UNKNOWN,
                 severity=Severity.INFO,
                 subject=str(about),
                 about=about,
@@ -188,7 +174,7 @@ def _charts(facts: InventoryFacts, path: Sequence[str]) -> Iterator[Finding]:
             if constraint.admits(Version.parse(f"{minor}.0")):
                 continue
             yield Finding(
-                code="PAWL-A005",
+                code=Code.CHART_EXCLUDES,
                 severity=Severity.WARNING,
                 subject=str(about),
                 about=about,
@@ -215,16 +201,17 @@ def _corefiles(facts: InventoryFacts, api_clients: Sequence[Client]) -> Iterator
             later = corefile.changes(config_map.text, newest)
             unknown = corefile.uncovered(config_map.text)
         except ValueError as error:
-            yield Finding(
-                code="PAWL-A006", severity=Severity.WARNING, subject=str(about), about=about,
-                message=f"the Corefile cannot be parsed: {error}.",
-                remedy="Fix the Corefile. CoreDNS uses the last valid one only until it restarts.",
-            )  # fmt: skip
+            yield finding(
+                Code.COREFILE_SETTING,
+                about,
+                f"the Corefile cannot be parsed: {error}.",
+                "Fix the Corefile. CoreDNS uses the last valid one only until it restarts.",
+            )
             continue
         for change in later:
             warns = change.status == "removed" and now.get(change.use) != change
             yield Finding(
-                code="PAWL-A006",
+                code=Code.COREFILE_SETTING,
                 severity=Severity.WARNING if warns else Severity.INFO,
                 subject=str(about),
                 about=replace(about, part=str(change.use)),
@@ -233,7 +220,7 @@ def _corefiles(facts: InventoryFacts, api_clients: Sequence[Client]) -> Iterator
             )
         if unknown:
             yield Finding(
-                code="PAWL-A006", severity=Severity.WARNING, subject=str(about),
+                code=Code.COREFILE_SETTING, severity=Severity.WARNING, subject=str(about),
                 about=replace(about, part=" ".join(unknown)),
                 message=f"the CoreDNS migration library does not cover the plugins "
                 f"{', '.join(unknown)}, so kubeadm keeps their configuration unchanged.",
@@ -263,7 +250,7 @@ def _calls(api_clients: Sequence[Client], path: Sequence[str]) -> Iterator[Findi
                 gone = bool(removed) and minor_sort_key(removed) <= minor_sort_key(path[-1])
                 status = f"which {removed} no longer serves" if removed else "which is deprecated"
                 yield Finding(
-                    code="PAWL-A007",
+                    code=Code.DEPRECATED_API_CALL,
                     severity=Severity.BLOCKER if gone else Severity.WARNING,
                     subject=str(about),
                     about=replace(about, part=f"{caller.agent} {api}"),
@@ -303,7 +290,7 @@ def _roles(
                         removed_resources.add(f"{resource}.{group}")
         if removed_resources:
             yield Finding(
-                code="PAWL-A008",
+                code=Code.RBAC_REMOVED_API,
                 severity=Severity.INFO,
                 subject=client.ref,
                 about=client.about,
@@ -321,7 +308,7 @@ def _libraries(api_clients: Sequence[Client], path: Sequence[str]) -> Iterator[F
         behind = target[1] - minor_sort_key(client.client_minor)[1]
         if behind > MAX_CLIENT_GO_LAG:
             yield Finding(
-                code="PAWL-A009",
+                code=Code.OLD_CLIENT_GO,
                 severity=Severity.INFO,
                 subject=client.ref,
                 about=client.about,
@@ -362,7 +349,7 @@ def _requested(
             else ""
         )
         yield Finding(
-            code="PAWL-A010",
+            code=Code.UNIDENTIFIED_CLIENT,
             severity=Severity.WARNING if gone else Severity.INFO,
             subject=api,
             message=f"an API server received requests for {api}, {status}; the metric does not "

@@ -14,7 +14,7 @@ from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.object_info import DEFINITION, ObjectInfo
 from pawl.check.lint.volumes import TEMPLATES
 from pawl.core.formats.yaml_node import Node, nodes_at, size_limit_error
-from pawl.core.model.findings import Severity
+from pawl.core.model.findings import Code, Severity
 from pawl.core.release_data.queries import best_config_version
 from pawl.core.release_data.rows import Configuration, minor_sort_key
 from pawl.core.release_data.store import ReleaseData
@@ -44,12 +44,12 @@ _KUBEADM = ("ClusterConfiguration", "InitConfiguration", "JoinConfiguration")
 _NAMES = r"(?:kube-(?:apiserver|controller-manager|scheduler|proxy)|kubelet)\b"
 _NAMED, _STARTS = re.compile(_NAMES.encode()), re.compile(_NAMES)
 
-RULES = {
-    "PAWL-U001": "gate-removed",
-    "PAWL-U002": "gate-locked",
-    "PAWL-U003": "flag-removed",
-    "PAWL-U004": "plugin-removed",
-    "PAWL-U006": "flag-removed",
+RULES: dict[str, str] = {
+    Code.GATE_REMOVED: "gate-removed",
+    Code.GATE_LOCKED: "gate-locked",
+    Code.FLAG_REMOVED: "flag-removed",
+    Code.PLUGIN_REMOVED: "plugin-removed",
+    Code.ENABLED_API_REMOVED: "flag-removed",
 }
 """Maps the code of each preflight finding to the name of the lint rule that reports the same
 problem."""

@@ -10,7 +10,7 @@ from pawl.check.inventory.constraint import Constraint
 from pawl.check.inventory.facts import InventoryFacts
 from pawl.check.ownership import Ownership
 from pawl.check.rollback.versions import is_newer, runtime_config
-from pawl.core.model.findings import Finding, Location, Subject, finding
+from pawl.core.model.findings import Code, Finding, Location, Subject, finding
 from pawl.core.model.version import Version
 from pawl.core.release_data import add_on_matrix
 from pawl.core.rules import removed
@@ -82,7 +82,11 @@ def add_on_findings(
             if now.verdict == "supported" != then.verdict:
                 message = f"runs {client.addon} {client.version}: {then.why.partition(';')[0]}."
                 yield finding(
-                    "B005", client.about, message, remedy, warn=then.verdict == "untested"
+                    Code.ADD_ON_NEEDS_NEW,
+                    client.about,
+                    message,
+                    remedy,
+                    warn=then.verdict == "untested",
                 )
     skipped = {w.release for w in facts.workloads if f"{w.namespace}/{w.kind}/{w.name}" in reverted}
     for release in (r for r in facts.releases if r.key not in skipped):
@@ -90,4 +94,6 @@ def add_on_findings(
             constraint = Constraint(release.kube_version)
             if constraint.admits(new) and not constraint.admits(old):
                 message = f"has a chart that requires kubeVersion {release.kube_version!r}."
-                yield finding("B005", Subject.of("Helm release", release.key), message, remedy)
+                yield finding(
+                    Code.ADD_ON_NEEDS_NEW, Subject.of("Helm release", release.key), message, remedy
+                )

@@ -13,7 +13,7 @@ from pawl.check.ownership import owner_of
 from pawl.check.rollback.versions import Downgrade, is_newer
 from pawl.check.scan.facts import UnreadableObjects
 from pawl.check.scan.storage_versions import AtRiskResource
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import counted
 from pawl.core.release_data.rows import Api, NewField
 from pawl.core.rules.rollback_findings import (
@@ -81,7 +81,9 @@ class ObjectCheck:
         yield from self._found
         for (controller, path), row in self._pod_fields.items():
             found = self._field(self._controllers.get(controller, controller), path, row)
-            yield replace(found, code="PAWL-B003", message=f"has a pod that {found.message}")
+            yield replace(
+                found, code=Code.FIELD_NEEDS_NEW, message=f"has a pod that {found.message}"
+            )
 
     def _note_storage_risk(self, versions: Sequence[Api], served: Sequence[Api]) -> None:
         """Record a resource that --runtime-config enables and that has a new API version. Default
@@ -101,7 +103,7 @@ class ObjectCheck:
             api = self.downgrade.data.by_api.get((entry.get("apiVersion", ""), subject.kind))
             if api and is_newer(api.introduced, self.downgrade.old):
                 yield finding(
-                    "B002",
+                    Code.API_NEEDS_NEW,
                     subject,
                     f"is written as {api.api_version}, which Kubernetes {self.downgrade.old} does "
                     "not serve. The object stays available, but its client gets 404 errors.",
@@ -112,7 +114,7 @@ class ObjectCheck:
         old = self.downgrade.old
         if is_newer(row.added, old):
             effect = f"which Kubernetes {old} does not have: the next write erases its value"
-            return field_finding(subject, path, effect, "B001")
+            return field_finding(subject, path, effect, Code.ROLLBACK_LOSES_DATA)
         effect = f"which Kubernetes {old} can ignore, and drops from new pods and objects"
         if row.values:
             effect = f"with a value that Kubernetes {old} rejects in new pods and objects"
@@ -123,11 +125,10 @@ class ObjectCheck:
 def undecodable_objects(fact: UnreadableObjects, old: str) -> Finding:
     """Return the finding for objects whose storage version the minor version `old` lacks."""
     return finding(
-        "B001",
+        Code.ROLLBACK_LOSES_DATA,
         Subject("resource", f"{fact.resource}.{fact.api_version.partition('/')[0]}"),
         f"has {counted(fact.count, 'object')} (such as {', '.join(fact.examples)}) stored as "
         f"{fact.api_version}, which Kubernetes {old} cannot decode.",
-        "Save the manifests and delete the objects. Create them again after the rollback.",
     )
 
 

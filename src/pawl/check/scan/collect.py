@@ -31,7 +31,7 @@ from pawl.check.scan.facts import (
     UnavailableSource,
     UnreadableObjects,
 )
-from pawl.core.model.findings import Severity
+from pawl.core.model.findings import Code, Severity
 
 MAX_LISTED_OBJECTS = 100
 """The number of objects that a scan report lists individually for each combination of rule, API,
@@ -162,7 +162,8 @@ class Collector:
         distinct = [
             f
             for f in self._findings.values()
-            if f.code != "PAWL-W117" or f"{f.namespace}/{f.name}" not in self._unavailable_backends
+            if f.code != Code.WORKLOAD_DEGRADED
+            or f"{f.namespace}/{f.name}" not in self._unavailable_backends
         ]
         return tuple(
             sorted(

@@ -12,14 +12,13 @@ from msgspec.structs import replace
 
 from pawl.check.lint.finding import LintFinding
 from pawl.check.scan.facts import UnavailableSource
-from pawl.core.drain.planning import obstacles
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
-from pawl.core.preflight.checks import CODES, in_use, requirements, startup, workloads
+from pawl.core.preflight.checks import in_use, requirements, startup, workloads
 from pawl.core.preflight.checks.facts import Check, Facts
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.store import ReleaseData
@@ -38,11 +37,6 @@ CHECKS: tuple[Check, ...] = (
     requirements.unsupported_kernels,
     requirements.providers,
 )
-_CODE_PREFIXES = ("PAWL-U", "PAWL-W", "PAWL-H003", "PAWL-H013")
-MEANINGS = {
-    c: title for c, title in CODES.items() if c.startswith(_CODE_PREFIXES)
-} | obstacles.CODES
-"""The description of each finding code that these checks can report."""
 _API = {
     "PodDisruptionBudget": "policy/v1",
     "Deployment": "apps/v1",

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from pawl.check.lint.finding import RULES as LINT_RULES
 from pawl.check.lint.finding import LintFinding, Report
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.findings import Finding, Severity, Subject
+from pawl.core.model.findings import Code, Finding, Severity, Subject
 
 SCAN_ONLY_RULES = {
     "kind-dropped": "Objects exist of a kind that the target does not serve in any version.",
@@ -23,47 +23,8 @@ SCAN_ONLY_RULES = {
 
 RULES = {**LINT_RULES, **SCAN_ONLY_RULES}
 
-CODES = {
-    "api-removed": "PAWL-S001",
-    "api-too-new": "PAWL-S002",
-    "api-off-by-default": "PAWL-S003",
-    "api-deprecated": "PAWL-S004",
-    "api-unknown": "PAWL-S005",
-    "field-removed": "PAWL-S006",
-    "field-required": "PAWL-S007",
-    "configuration-removed": "PAWL-S008",
-    "volume-removed": "PAWL-S009",
-    "kind-dropped": "PAWL-S010",
-    "crd-stored-version": "PAWL-S011",
-    "crd-conversion-unavailable": "PAWL-S012",
-    "apiservice-unavailable": "PAWL-S013",
-    "webhook-rule-removed": "PAWL-S014",
-    "certificate-expiring": "PAWL-S015",
-    "finalizer-stuck": "PAWL-S016",
-    "stored-unreadable": "PAWL-S017",
-    "annotation-ignored": "PAWL-S018",
-    "reference-removed": "PAWL-S019",
-    "addon-api-removed": "PAWL-S020",
-    "gate-removed": "PAWL-U001",
-    "gate-locked": "PAWL-U002",
-    "flag-removed": "PAWL-U003",
-    "plugin-removed": "PAWL-U004",
-}
-"""Maps each scan rule to its finding code in a plan. docs/reference/findings.md lists all codes."""
-
-REMEDIES = {
-    "kind-dropped": "Migrate to a replacement and delete these objects before the upgrade.",
-    "crd-stored-version": "Rewrite every object (a storage migration), then remove the version "
-    "from status.storedVersions.",
-    "crd-conversion-unavailable": "Restore the conversion webhook's pods first.",
-    "apiservice-unavailable": "Restore the backend, or delete the APIService if it is unused.",
-    "webhook-rule-removed": "Add the versions that the target serves to the webhook's rules.",
-    "certificate-expiring": "Renew the certificate and its CA bundle.",
-    "finalizer-stuck": "Restore the controller that owns the finalizer. Only remove the finalizer "
-    "manually if that controller was permanently removed.",
-    "stored-unreadable": "Before the upgrade, rewrite every object to update its storage version: "
-    "`kubectl get RESOURCE -A -o json | kubectl replace -f -`, or a StorageVersionMigration.",
-}
+CODES = {rule: Code[rule.upper().replace("-", "_")] for rule in RULES}
+"""Maps each scan rule to the finding of the same name, under which a plan reports it."""
 
 KUBEADM_CONFIG = "live/kube-system/ConfigMap/kubeadm-config"
 KUBEADM_MIGRATION_REMEDY = (
@@ -78,8 +39,8 @@ kubeadm release that still supports the old version can convert it."""
 
 def remedy(finding: LintFinding) -> str:
     """Return instructions for fixing a scan finding."""
-    if text := REMEDIES.get(finding.code):
-        return text
+    if finding.code in SCAN_ONLY_RULES or finding.code == "webhook-rule-removed":
+        return CODES[finding.code].remedy
     if (finding.code, finding.path) == ("configuration-removed", KUBEADM_CONFIG):
         return KUBEADM_MIGRATION_REMEDY.format(minor=finding.minor)
     subject = "the Helm release" if finding.path.startswith("helm/") else "the manifest or client"

@@ -142,14 +142,16 @@ def render_report(report: Report, output: Output) -> str:
     """Render the scan report in the requested format."""
     from pawl import __version__
     from pawl.check.lint import render
-    from pawl.check.scan.plan_checks import MEANINGS
     from pawl.check.scan.rules import RULES
+    from pawl.core.model.findings import Code
 
     match output:
         case "json":
             return document(report, "json")
         case "sarif":
-            return render.sarif(report, __version__, {**RULES, **MEANINGS})
+            reported = {found.code for found in report.findings}
+            titles = {str(code): code.text.title for code in Code if code in reported}
+            return render.sarif(report, __version__, RULES | titles)
         case "junit":
             return render.junit(report)
         case "markdown":

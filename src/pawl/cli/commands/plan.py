@@ -19,6 +19,7 @@ from pawl.cli.tabular import document
 from pawl.core.adapters.files import write_atomic
 from pawl.core.model import similar_findings
 from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.findings import Trait
 from pawl.core.model.plan import Plan, encode
 from pawl.core.model.settings.hooks import RebootPolicy
 from pawl.core.planning import overview, render
@@ -66,11 +67,6 @@ DefragmentEtcd = Annotated[
     bool, SWITCH, Parameter(help="Defragment the etcd members, one at a time.")
 ]
 
-UNAVAILABLE_DATA_CODES = {
-    f"PAWL-{c}" for c in ("H001", "H002", "U012", "W000", "S000", "A000", "K002", "K003")
-}
-"""Codes of the findings that report a data source that could not be read."""
-
 
 def format_plan(plan: Plan, output: Output, *, details: bool = False) -> str:
     """Return the plan in the requested format. `details` adds the steps to the text format."""
@@ -88,8 +84,7 @@ def format_plan(plan: Plan, output: Output, *, details: bool = False) -> str:
 def refusal_code(refused: Refused) -> int:
     """Return the exit code for an upgrade that pawl refused to plan: 3 if it was refused only
     because some data could not be read, and 2 otherwise."""
-    codes = {blocker.code for blocker in refused.blockers}
-    is_incomplete = codes and codes <= UNAVAILABLE_DATA_CODES
+    is_incomplete = refused.blockers and all(f.has(Trait.UNREAD) for f in refused.blockers)
     return exit_codes.INCOMPLETE if is_incomplete else exit_codes.REFUSED
 
 

@@ -26,9 +26,9 @@ from pawl.cli.options import OUTPUT, ConfigFile, ProgressFormat
 from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Code
 from pawl.core.model.plan import Plan, encode
 from pawl.core.planning import overview, render
-from pawl.core.planning.early_emulation import DRAINS_MAY_FAIL
 from pawl.core.planning.rollback import manual_restore
 from pawl.core.report.verdict import describe_kind
 from pawl.output.artifact_progress import ProgressLines
@@ -133,7 +133,7 @@ async def rollback(
             _print_stderr(f"Afterward, restore the snapshot. To review the restore:\n    {command}")
         if not yes:
             digest = rollback_plan.digest[:12]
-            is_urgent = any(f.code == DRAINS_MAY_FAIL for f in rollback_plan.findings)
+            is_urgent = any(f.code == Code.DRAINS_MAY_FAIL for f in rollback_plan.findings)
             first = [a for a in selection.alternatives if is_urgent and a.request.emulate]
             print(
                 *first,

@@ -2,8 +2,7 @@
 
 A waived finding no longer blocks the plan, but it stays in the plan and its digest, with its
 severity and the waiver's reason. Findings that protect the run itself, such as an unhealthy etcd
-member, a version skew violation or a full disk, cannot be waived. Their codes start with one of the
-prefixes in `UNWAIVABLE_PREFIXES`.
+member, a version skew violation or a full disk, cannot be waived.
 """
 
 from __future__ import annotations
@@ -18,55 +17,12 @@ import msgspec
 
 from pawl.core.model.dates import is_iso_date
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.findings import Code, Finding, Trait, finding
 from pawl.core.model.path_patterns import matches
 from pawl.core.model.similar_findings import merge_reasons
 
-UNWAIVABLE_PREFIXES = ("PAWL-E", "PAWL-C", "PAWL-G", "PAWL-H", "PAWL-N", "PAWL-P", "PAWL-W")
-WAIVABLE_EXCEPTIONS = (
-    "PAWL-H019",
-    "PAWL-H023",
-    "PAWL-H025",
-    "PAWL-H060",
-    "PAWL-H061",
-    "PAWL-C010",
-    "PAWL-G008",
-    "PAWL-G017",
-    "PAWL-G018",
-    "PAWL-G032",
-    "PAWL-W000",
-    "PAWL-W105",
-    "PAWL-W106",
-    "PAWL-W110",
-    "PAWL-W111",
-    "PAWL-W117",
-    "PAWL-W126",
-    "PAWL-W127",
-    "PAWL-W128",
-    "PAWL-W129",
-)
-"""Finding codes that can be waived although they start with one of `UNWAIVABLE_PREFIXES`. The
-operator may know more about a host or binary than pawl can observe, and a workload's owner decides
-which pods and data may be lost."""
-DATA_LOSS_CODES = (
-    "PAWL-G017",
-    "PAWL-G018",
-    "PAWL-G032",
-    "PAWL-W000",
-    "PAWL-W105",
-    "PAWL-W106",
-    "PAWL-W126",
-    "PAWL-W127",
-)
-"""The findings whose waiver lets a run delete pods or data permanently. A waiver of PAWL-W000 does
-so by skipping the search for local volumes."""
-UNUSED, EXPIRED = "PAWL-K004", "PAWL-K005"
-RELEASE_NOTE, UNKNOWN_TARGET = "PAWL-K001", "PAWL-K003"
-"""The codes of two findings that cannot be waived, because they are accepted in other ways. An
-operator accepts a release note by acknowledging it, and an unknown target version with
-`--allow-untested`."""
-ROLLBACK_DATA_LOSS = "PAWL-B001"
-UNSUPPORTED_VERSION = "PAWL-H032"
+EXPIRED, UNKNOWN_TARGET = Code.WAIVER_EXPIRED, Code.TARGET_NOT_ALLOWED
+UNSUPPORTED_VERSION = Code.CLUSTER_TOO_OLD
 NOT_READ = "not-read"
 """The rule name for waiving files that could not be read."""
 ACKNOWLEDGMENTS = "acknowledgments"
@@ -75,18 +31,11 @@ _CODE_PATTERNS = ("subject", "where")
 _RULE_PATTERNS = ("api_version", "kind", "namespace", "name")
 
 
-def is_waivable(code: str) -> bool:
-    """Return whether an operator may accept a finding with this code instead of fixing it."""
-    if code in (RELEASE_NOTE, UNKNOWN_TARGET, ROLLBACK_DATA_LOSS):
-        return False
-    return code in WAIVABLE_EXCEPTIONS or not code.startswith(UNWAIVABLE_PREFIXES)
-
-
 def format_blocker(blocker: Finding) -> str:
     """Return the message of a finding that blocks the upgrade, followed by the command that waives
     the finding if it can be waived."""
     text = blocker.sentence()
-    if not is_waivable(blocker.code):
+    if not blocker.has(Trait.WAIVABLE):
         return text
     return f"{text} To accept the risk instead, run `{_waive_command([blocker])}`."
 
@@ -101,7 +50,7 @@ def format_blockers(blockers: Sequence[Finding]) -> list[str]:
     for (_, remedy), group in causes.items():
         lines = (msgspec.structs.replace(each, remedy="").sentence().rstrip() for each in group)
         messages.append("\n    ".join([*merge_reasons(lines), remedy]))
-    if waivable := [each for each in blockers if is_waivable(each.code)]:
+    if waivable := [each for each in blockers if each.has(Trait.WAIVABLE)]:
         codes = ", ".join(dict.fromkeys(each.code for each in waivable))
         messages.append(f"To accept the risks of {codes}:\n    {_waive_command(waivable)}")
     return messages
@@ -218,14 +167,14 @@ def decode(
 def _code_error(waiver: Waiver, codes: Collection[str]) -> str | None:
     if waiver.code not in codes:
         return f"there is no finding {waiver.code}"
-    if waiver.code == RELEASE_NOTE:
+    if waiver.code == Code.URGENT_NOTE:
         command = "pawl check changelog FROM TO --ack ID --by NAME"
         return f"a release note is acknowledged (`{command}`), not waived"
-    if waiver.code == UNKNOWN_TARGET:
+    if waiver.code == Code.TARGET_NOT_ALLOWED:
         return f"{waiver.code} cannot be waived: pass --allow-untested to `pawl plan`"
-    if not is_waivable(waiver.code):
+    if waiver.code not in Code.having(Trait.WAIVABLE):
         return f"{waiver.code} protects the run itself and cannot be waived: fix its cause"
-    if waiver.code in DATA_LOSS_CODES and _matches_any_name(waiver.subject):
+    if waiver.code in Code.having(Trait.LOSES_DATA) and _matches_any_name(waiver.subject):
         return (
             f"a waiver of {waiver.code} can cause data loss, so it requires a subject that "
             "names an object or a namespace: copy the subject from the output of `pawl plan`"
@@ -257,14 +206,14 @@ def mark(
     """
     marked: list[F] = []
     used, expired, unused = set[Waiver](), set[Waiver](), set(waivers)
-    for finding in findings:
-        covering = [w for w in waivers if w.covers(finding)]
+    for found in findings:
+        covering = [w for w in waivers if w.covers(found)]
         unused.difference_update(covering)
         expired.update(w for w in covering if w.expires < today)
         if valid := next((w for w in covering if w.expires >= today), None):
             used.add(valid)
-            finding = msgspec.structs.replace(finding, waived=valid.sentence)  # type: ignore[type-var]
-        marked.append(finding)
+            found = msgspec.structs.replace(found, waived=valid.sentence)  # type: ignore[type-var]
+        marked.append(found)
     return tuple(marked), used, expired, unused
 
 
@@ -276,23 +225,18 @@ def apply(
     Expired and unused waivers are reported as warnings, because a stale waiver can hide a new
     problem.
     """
-    # A rule can name any code, so it must not apply here: it would bypass `is_waivable`.
+    # A rule can name any code, so it must not apply here: it could waive any finding.
     marked, used, expired, unused = mark(findings, [w for w in waivers if w.code], today)
-    notes = [_waiver_warning(w, EXPIRED, f"ended on {w.expires}", "Renew it, or fix the cause.")
-             for w in sorted(expired)]  # fmt: skip
-    notes += [
-        _waiver_warning(w, UNUSED, "covers no finding", "Take it out.") for w in sorted(unused)
+    notes = [
+        _waiver_warning(w, Code.WAIVER_EXPIRED, f"ended on {w.expires}") for w in sorted(expired)
     ]
+    notes += [_waiver_warning(w, Code.WAIVER_UNUSED, "covers no finding") for w in sorted(unused)]
     return (*marked, *notes), tuple(sorted(used))
 
 
-def _waiver_warning(waiver: Waiver, code: str, problem: str, remedy: str) -> Finding:
-    return Finding(
-        code=code,
-        severity=Severity.WARNING,
-        subject=f"waiver of {waiver.code} by {waiver.owner}",
-        message=f"{problem} ({waiver.reason}).",
-        remedy=remedy,
+def _waiver_warning(waiver: Waiver, code: Code, problem: str) -> Finding:
+    return finding(
+        code, f"waiver of {waiver.code} by {waiver.owner}", f"{problem} ({waiver.reason})."
     )
 
 

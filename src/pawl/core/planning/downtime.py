@@ -10,10 +10,14 @@ from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.model.actions import MaintainNode
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.durations import format_duration
-from pawl.core.model.findings import Finding
+from pawl.core.model.findings import Code, Finding
 from pawl.core.model.plan import Step
 
-FINDING_CODES = {"eviction": "PAWL-W113", "switchover": "PAWL-W114", "node-bound": "PAWL-W121"}
+FINDING_CODES: dict[str, str] = {
+    "eviction": Code.EVICTION_DOWNTIME,
+    "switchover": Code.PRIMARY_SWITCHOVER,
+    "node-bound": Code.NODE_BOUND_POD,
+}
 
 
 def announce_downtime(

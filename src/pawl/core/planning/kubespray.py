@@ -19,7 +19,7 @@ from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.facts.kubespray import API_SERVER_ARGS, Kubespray
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version, minor_of
@@ -170,7 +170,7 @@ def _outdated_inventory(
             " Set kubespray.inventory and kubespray.directory in pawl.yaml, so that pawl checks "
             "the inventory and chooses releases that your Kubespray supports."
         )
-    return finding("U020", "Kubespray inventory", message, remedy, warn=True)
+    return finding(Code.KUBESPRAY_REVERTS, "Kubespray inventory", message, remedy)
 
 
 def _unlisted_releases(wanted: dict[str, str], kubespray: Kubespray) -> Iterator[Finding]:
@@ -182,10 +182,9 @@ def _unlisted_releases(wanted: dict[str, str], kubespray: Kubespray) -> Iterator
         if version not in listed:
             nearest = max((v for v in listed if v.minor_line == version.minor_line), default=None)
             yield finding(
-                "U021",
+                Code.KUBESPRAY_UNSUPPORTED,
                 f"{name} {version}",
                 "has no checksum in your Kubespray checkout, so its playbooks will fail.",
                 "Update Kubespray to a release that supports this version"
                 + (f", or plan with `{option} {nearest}`." if nearest else "."),
-                warn=True,
             )

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from pawl.core.model.actions import STAGING_ACTIONS, InstallAddOn, ReplaceMachine, UpgradeAddOns
 from pawl.core.model.facts.add_ons import release_of
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.plural import counted
 from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.model.version import Minor, Version
@@ -41,7 +41,7 @@ def release_warnings(draft: Draft, state: ClusterState) -> Iterator[Finding]:
             details = "; ".join(f"{p.fault} ({p.source})" for p in problems)
             message = f"has {counted(len(problems), 'known problem')}: {details}."
             remedy = _remedy(component, version, problems, draft)
-            yield finding("K011", f"{component} {release}", message, remedy, warn=True)
+            yield finding(Code.KNOWN_PROBLEM, f"{component} {release}", message, remedy)
 
 
 def _installations(draft: Draft, state: ClusterState) -> Iterator[tuple[str, str, str]]:

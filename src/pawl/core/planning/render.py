@@ -25,7 +25,7 @@ from pawl.core.model.durations import format_duration
 from pawl.core.model.facts import images
 from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Finding
+from pawl.core.model.findings import Finding, Trait
 from pawl.core.model.packages import package_files
 from pawl.core.model.plan import API_CLIENTS, Phase, Plan, Step
 from pawl.core.model.plural import abbreviate, counted
@@ -50,17 +50,6 @@ PHASES: dict[Phase, str] = {
 MAX_SIMILAR_STEPS, SHOWN_SIMILAR_STEPS = 12, 4
 """If a plan has more than `MAX_SIMILAR_STEPS` similar steps in a row, its text output shows only
 the first `SHOWN_SIMILAR_STEPS` of them."""
-NOT_READINESS_CODES = (
-    "PAWL-B009",
-    "PAWL-B01",
-    "PAWL-B02",
-    "PAWL-C029",
-    "PAWL-K011",
-    "PAWL-U020",
-    "PAWL-U021",
-    "PAWL-W",
-)
-"""The code prefixes of the findings that describe a rollback's effects instead of its readiness."""
 
 
 def describe_target(plan: Plan) -> str:
@@ -388,7 +377,7 @@ def rollback_readiness(plan: Plan) -> str | None:
     """Return the readiness check's result. Only the rollback of a finalized upgrade has one."""
     if not (plan.origin and plan.origin.from_minor):
         return None
-    count = sum(not f.code.startswith(NOT_READINESS_CODES) for f in plan.findings)
+    count = sum(not (f.has(Trait.ROLLBACK_EFFECT) or f.has(Trait.WORKLOAD)) for f in plan.findings)
     found = counted(count, "finding")
     if any(isinstance(s.action, CheckRollbackReadiness) and s.action.rehearse for s in plan.steps):
         return f"{found}; the rehearsal runs before the API servers change"

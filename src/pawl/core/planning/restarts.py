@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.actions import NodeAction, ReplaceMachine, UpgradeNode
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Code
 from pawl.core.model.plan import ApiClients, Plan, Step
 from pawl.core.model.settings.config import Config
 from pawl.core.rules import quorum, skew
@@ -81,7 +82,11 @@ def with_api_downtime(plan: Plan, state: ClusterState, config: Config) -> Plan:
                 clients.setdefault("api endpoint", {})[step.id] = duration
         projected = action.after(projected)
     # Preflight checks run before the steps are known, so they cannot rule out a restart.
-    findings = tuple(f for f in plan.findings if total or f.code not in ("PAWL-C003", "PAWL-E009"))
+    findings = tuple(
+        f
+        for f in plan.findings
+        if total or f.code not in (Code.SINGLE_API_SERVER, Code.ETCD_SINGLE_MEMBER)
+    )
     return replace(
         plan,
         api_outages=total,

@@ -10,10 +10,9 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.findings import Code, Finding, Severity, Trait
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.config import Config
-from pawl.core.model.waivers import is_waivable
 from pawl.core.preflight.checks import Facts, control_plane, etcd, prerequisites
 from pawl.core.preflight.checks.hosts import disk_blockers
 from pawl.core.preflight.checks.startup import restart_blockers
@@ -37,7 +36,9 @@ def rollback_preflight(plan: Plan, state: ClusterState, config: Config) -> Itera
         disks += disk_blockers(host, state, plan.target, config)
         unsafe += restart_blockers(host, state, plan.target, config)
     if plan.origin and plan.origin.from_minor:
-        yield from (f if is_waivable(f.code) else replace(f, code="PAWL-B008") for f in unsafe)
+        yield from (
+            f if f.has(Trait.WAIVABLE) else replace(f, code=Code.WOULD_NOT_RESTART) for f in unsafe
+        )
         yield from disks
     else:
         warnings += unsafe

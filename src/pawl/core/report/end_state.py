@@ -17,6 +17,7 @@ from pawl.core.model.events import (
     of_type,
 )
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Code
 from pawl.core.model.outages import Recovery
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate
@@ -76,7 +77,11 @@ def skipped_nodes(
 ) -> tuple[str, ...]:
     """Return the nodes that a run did not bring to its target, except those that were deleted."""
     names = {event.node for event in of_type(events, Quarantined)}
-    names.update(f.subject.removeprefix("node ") for f in plan.findings if f.code == "PAWL-B021")
+    names.update(
+        f.subject.removeprefix("node ")
+        for f in plan.findings
+        if f.code == Code.ROLLBACK_SKIPS_WORKER
+    )
     for left_out in of_type(events, NodesLeftOut)[-1:]:
         names.update(left_out.nodes)
     for stalled in of_type(events, ProxyRolloutStalled)[-1:]:

@@ -14,7 +14,7 @@ from pawl.core.model.events import (
     TerraformChecked,
     of_type,
 )
-from pawl.core.model.findings import Severity
+from pawl.core.model.findings import Severity, Trait
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.layout import LayoutConfig
@@ -22,12 +22,6 @@ from pawl.core.model.similar_findings import merge_similar
 from pawl.core.model.version import Minor
 from pawl.core.report.incidents import incidents
 from pawl.core.report.temporary_changes import TemporaryChangeRow
-
-LASTING_WARNINGS = {
-    f"PAWL-{code}"
-    for code in ("B010", "C014", "E025", "H015", "H017", "N010", "U008", "U009", "U021")
-}
-"""Plan warnings whose cause the upgrade does not remove and that affect the next upgrade."""
 
 
 def follow_ups(
@@ -165,7 +159,7 @@ def _after_completion(plan: Plan, layout: LayoutConfig) -> Iterator[str]:
     lasting = (
         (f"{f.code} {f.subject}", f"{f.message} {f.remedy}")
         for f in plan.findings
-        if f.code in LASTING_WARNINGS and f.severity is Severity.WARNING
+        if f.has(Trait.LASTING) and f.severity is Severity.WARNING
     )
     yield from (f"{subject}: {text}" for subject, text in merge_similar(lasting))
     if plan.waivers:

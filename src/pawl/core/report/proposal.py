@@ -9,7 +9,7 @@ import msgspec
 from pawl.core.model import similar_findings
 from pawl.core.model.actions import Finalization
 from pawl.core.model.durations import format_duration
-from pawl.core.model.findings import Finding
+from pawl.core.model.findings import Code, Finding
 from pawl.core.model.plan import KEEP, Plan
 from pawl.core.model.plural import counted
 from pawl.core.model.rehearsal import Rehearsal, Verdict
@@ -91,7 +91,7 @@ def _lines(p: Proposal) -> Iterator[str]:
         yield ""
         yield from (f"- {markdown(r)}" for r in similar_findings.merge_reasons(p.refused))
         yield ""
-        if any(blocker.code == "PAWL-K001" for blocker in p.blockers):
+        if any(blocker.code == Code.URGENT_NOTE for blocker in p.blockers):
             yield (
                 "Acknowledge the release notes in your checkout, and add the changed waivers file "
                 "to this pull request."

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import abbreviate
 from pawl.core.rules.down_components import describe_outage
 
@@ -20,14 +20,14 @@ def connection_failure(blockers: Sequence[Finding], state: ClusterState) -> Find
     host, to any API server or to any etcd member. The other blockers are then based on missing
     data. Components that their hosts report as stopped are not a connection problem.
     """
-    if not any(f.code == "PAWL-H001" for f in blockers):
+    if not any(f.code == Code.STATE_UNREAD for f in blockers):
         return None
     errors = {u.source: u for u in state.unread}
     planes = [h for h in state.hosts if "control-plane" in h.roles]
     if planes and all(h.ssh_failed and f"host {h.name}" in errors for h in planes):
         failed = [h.name for h in state.hosts if h.ssh_failed]
         return finding(
-            "H001",
+            Code.STATE_UNREAD,
             Subject("hosts" if len(failed) > 1 else "host", abbreviate(failed)),
             f"could not be read: {errors[f'host {planes[0].name}'].why}",
             "Fix the cause, and test the connection with `pawl config check --hosts`.",
@@ -37,9 +37,15 @@ def connection_failure(blockers: Sequence[Finding], state: ClusterState) -> Find
         return None
     if "nodes" in errors and not any(a.version or a.checks for a in state.api_servers):
         if outage := describe_outage(state):
-            return finding("H001", Subject("Kubernetes API"), "could not be read.", outage)
+            return finding(
+                Code.STATE_UNREAD, Subject("Kubernetes API"), "could not be read.", outage
+            )
         why = errors["nodes"].why
-        return finding("H001", Subject("Kubernetes API"), f"could not be read: {why}", _CHECK_ROUTE)
+        return finding(
+            Code.STATE_UNREAD, Subject("Kubernetes API"), f"could not be read: {why}", _CHECK_ROUTE
+        )
     if why := next((u.why for u in state.unread if u.cause == "connection"), ""):
-        return finding("H001", Subject("etcd"), f"could not be read: {why}", _CHECK_ROUTE)
+        return finding(
+            Code.STATE_UNREAD, Subject("etcd"), f"could not be read: {why}", _CHECK_ROUTE
+        )
     return None

@@ -12,10 +12,8 @@ from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine, PlannedGroup
 from pawl.core.model.facts.machines import added_machines
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import abbreviate
-
-ETCD_LOCATION, UNFINISHED = "PAWL-G017", "PAWL-G018"
 
 
 def runs_no_etcd(state: ClusterState, group: Group, machines: Collection[Machine]) -> Verdict:
@@ -55,11 +53,9 @@ def runs_no_etcd(state: ClusterState, group: Group, machines: Collection[Machine
 def unknown_etcd_location(group: Group, reason: str) -> Finding:
     """Return the blocker for a group that may run etcd, if pawl has no access to etcd."""
     return finding(
-        "G017",
+        Code.GROUP_MAY_RUN_ETCD,
         Subject("group", group.name),
         f"{reason} Deleting such machines can destroy the cluster's data.",
-        "Add the `etcd` section to pawl.yaml. Waive this finding only if etcd runs elsewhere, or "
-        "if each new machine takes over the old one's member, as in kOps.",
     )
 
 
@@ -90,7 +86,7 @@ def unfinished_replacements(state: ClusterState, replaced: Collection[str]) -> I
                 or any(m.id == record.machine.id for m in group.active)
             )
             found = finding(
-                UNFINISHED.removeprefix("PAWL-"),
+                Code.REPLACEMENT_UNFINISHED,
                 Subject("machine", record.machine.name),
                 f"has an unfinished replacement in pawl's Lease. This plan first {outcome}.",
                 "If no pawl run began it, run `kubectl -n kube-system delete lease pawl`.",

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.flags import parse_bool
 from pawl.core.model.facts.host_config import Document, HostUse
-from pawl.core.model.findings import Finding, Location, Subject, finding
+from pawl.core.model.findings import Code, Finding, Location, Subject, finding
 from pawl.core.release_data.queries import (
     best_config_version,
     parse_feature_gates,
@@ -89,7 +89,7 @@ def feature_gates(upgrade: ComponentUpgrade) -> Iterator[Finding]:
             last = row.stages[-1] if row.stages else None
             is_default = last is not None and last.default is gate.on
             yield finding(
-                "U001",
+                Code.GATE_REMOVED,
                 upgrade.subject,
                 f"{gate.source} sets {setting}; this feature gate was removed in {row.removed}, "
                 "and "
@@ -108,12 +108,10 @@ def feature_gates(upgrade: ComponentUpgrade) -> Iterator[Finding]:
             and stage.default is not gate.on
         ):
             yield finding(
-                "U002",
+                Code.GATE_LOCKED,
                 upgrade.subject,
                 f"{gate.source} sets {setting}; {row.locked} locks this feature gate to "
                 f"{str(stage.default).lower()}, so {component} {row.locked} does not start.",
-                "Remove the feature gate, and verify that the cluster works without it before the "
-                "upgrade.",
                 minor=row.locked,
                 where=gate.where,
             )
@@ -131,12 +129,10 @@ def removed_flags(upgrade: ComponentUpgrade) -> Iterator[Finding]:
             sentences = [s for s in _SENTENCE.split(row.note) if _FUTURE_REMOVAL not in s.lower()]
             note = f" ({' '.join(sentences).rstrip('.')})" if any(sentences) else ""
             yield finding(
-                "U003",
+                Code.FLAG_REMOVED,
                 upgrade.subject,
                 f"runs with --{row.flag}, which was removed in {row.removed}{note}: "
                 f"{component} {row.removed} does not start with this flag.",
-                "Remove the flag, or move its value to the setting that replaces it, and restart "
-                "the component before the upgrade.",
                 minor=row.removed,
                 where=upgrade.location(flag.path, flag.line),
             )
@@ -176,11 +172,10 @@ def admission_plugins(upgrade: ComponentUpgrade) -> Iterator[Finding]:
     for plugin, source, where in configured_plugins(upgrade):
         if row := gone.get(plugin):
             yield finding(
-                "U004",
+                Code.PLUGIN_REMOVED,
                 upgrade.subject,
                 f"{source} lists the admission plugin {plugin}, which was removed in "
                 f"{row.removed}: kube-apiserver {row.removed} does not start.",
-                "Migrate to a replacement, remove the plugin, and restart the API server.",
                 minor=row.removed,
                 where=where,
             )
@@ -202,7 +197,7 @@ def configuration(upgrade: ComponentUpgrade) -> Iterator[Finding]:
                 continue
             best = best_config_version(upgrade.tables, row.group, row.kind, upgrade.target)
             yield finding(
-                "U005",
+                Code.CONFIG_KIND_REMOVED,
                 subject,
                 f"uses {api} {row.kind}, which was removed in {row.removed}: "
                 f"{document.component} {row.removed} cannot read this file.",
@@ -225,12 +220,10 @@ def served_apis(upgrade: ComponentUpgrade) -> Iterator[Finding]:
             if parse_bool(value) is False or not minor:
                 continue
             yield finding(
-                "U006",
+                Code.ENABLED_API_REMOVED,
                 upgrade.subject,
                 f"--runtime-config enables {api}, which was removed in {minor}: "
                 "clients that use this API get 404 errors.",
-                "Migrate the objects and clients to a supported API version, then remove the entry "
-                "from --runtime-config.",
                 minor=minor,
                 where=upgrade.location(flag.path, flag.line),
             )
@@ -239,13 +232,10 @@ def served_apis(upgrade: ComponentUpgrade) -> Iterator[Finding]:
             if not parse_bool(variable.value):
                 continue
             yield finding(
-                "U007",
+                Code.REMOVED_APIS_SERVED,
                 upgrade.subject,
                 f"{ONE_RELEASE} is set: the API server still serves APIs that were removed in its "
                 "minor version, but the next minor version cannot serve them.",
-                "Run `pawl check scan` to find the clients of these APIs, migrate them, "
-                "and unset the "
-                "variable.",
                 minor=upgrade.target,
                 where=upgrade.location(variable.path, variable.line),
             )

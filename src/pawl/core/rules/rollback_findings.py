@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.settings.layout import CONTROL_PLANE
 
 _SYSTEM_MANAGERS = (*CONTROL_PLANE, "api-priority-and-fairness-")
@@ -31,15 +31,16 @@ def is_system_object(item: Mapping[str, Any]) -> bool:
 def hidden_object(subject: Subject, old: str) -> Finding:
     """Return the finding for an object whose API the Kubernetes version `old` does not serve."""
     return finding(
-        "B002",
+        Code.API_NEEDS_NEW,
         subject,
         f"Kubernetes {old} does not serve this kind. The object stays in etcd, but is invisible "
         "and has no effect until the next upgrade.",
-        "Check that nothing depends on the object, and delete it.",
     )
 
 
-def field_finding(subject: Subject, path: str, effect: str, code: str = "B003") -> Finding:
+def field_finding(
+    subject: Subject, path: str, effect: str, code: Code = Code.FIELD_NEEDS_NEW
+) -> Finding:
     """Return the finding for a field. It is identified by the object and the field's name, because
     a pod and its template have different paths."""
     return finding(

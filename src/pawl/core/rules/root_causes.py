@@ -12,22 +12,24 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Finding, Subject
+from pawl.core.model.findings import Code, Finding, Subject, Trait
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.release_notes import EvaluatedNote
 from pawl.core.rules.connectivity import connection_failure
 
-UNREACHABLE, UNREAD, UNREAD_CONFIGURATION = "PAWL-H002", "PAWL-H001", "PAWL-U012"
-OUTAGES = (UNREACHABLE, *(f"PAWL-{c}" for c in ("H009", "E001", "C001", "C007", "N001")))
+OUTAGES = (
+    Code.HOST_UNREACHABLE,
+    Code.COMPONENT_FAILED,
+    Code.ETCD_MEMBER_DOWN,
+    Code.API_SERVER_NOT_READY,
+    Code.CONTROLLER_UNHEALTHY,
+    Code.NODE_NOT_READY,
+)
 """The codes of findings that report an outage on one machine. A finding earlier in this list can be
 the cause of any later one."""
-REJECTED_SETTINGS = {f"PAWL-{c}" for c in ("U001", "U002", "U003", "U004", "U005", "U011", "E012")}
-"""The codes of findings about settings that the release data lists as unsupported. A trial run of
-the new binary reports the same settings again, as finding PAWL-C010."""
-CERTIFICATE = "PAWL-H003"
-BROKEN_FILES = ("PAWL-H014", "PAWL-H020")
-"""The codes of findings about a missing or invalid file. Such a file is also reported as unreadable
-(PAWL-U012)."""
+_LOGIN_FAILURES = (Code.HOST_UNREACHABLE, Code.STATE_UNREAD, Code.CONFIG_UNREAD)
+_BROKEN_FILES = (Code.FILE_MISSING, Code.FILE_INVALID)
+"""A missing or invalid file is also reported as unreadable."""
 
 
 def root_causes(
@@ -44,15 +46,15 @@ def root_causes(
     if failure := connection_failure(remaining, state):
         return [failure]
     remaining = _merge_certificate_copies(remaining, state)
-    if any(f.code == "PAWL-C001" for f in remaining):
+    if any(f.code == Code.API_SERVER_NOT_READY for f in remaining):
         # An API server that is not ready is also missing from the load balancer.
-        remaining = [f for f in remaining if f.code != "PAWL-C002"]
+        remaining = [f for f in remaining if f.code != Code.TOO_FEW_API_SERVERS]
     remaining = _merge_confirmations(remaining)
-    broken_files = {(f.about.host, f.about.name) for f in remaining if f.code in BROKEN_FILES}
+    broken_files = {(f.about.host, f.about.name) for f in remaining if f.code in _BROKEN_FILES}
     remaining = [
         f
         for f in remaining
-        if f.code != UNREAD_CONFIGURATION or (f.about.host, f.about.part) not in broken_files
+        if f.code != Code.CONFIG_UNREAD or (f.about.host, f.about.part) not in broken_files
     ]
     remaining = _without_pdbs_of_lost_nodes(remaining, state)
     hosts = {n.name: n.host or n.name for n in state.nodes}
@@ -77,7 +79,7 @@ def _merge_shared_logins(blockers: list[Finding], state: ClusterState) -> list[F
     groups: dict[str, dict[Finding, str]] = {}
     for found in blockers:
         host = found.about.host or found.about.name
-        if host in failed and found.code in (UNREACHABLE, UNREAD, UNREAD_CONFIGURATION):
+        if host in failed and found.code in _LOGIN_FAILURES:
             groups.setdefault(errors.get(f"host {host}", host), {})[found] = host
     merged: dict[Finding, Finding | None] = {}
     for hosts in groups.values():
@@ -92,7 +94,7 @@ def _merge_shared_logins(blockers: list[Finding], state: ClusterState) -> list[F
 def _merge_certificate_copies(blockers: list[Finding], state: ClusterState) -> list[Finding]:
     """Merge the findings about copies of the same certificate into one finding that lists the other
     files. For example, a CA certificate is on every host."""
-    by_subject = {f.about: f for f in blockers if f.code == CERTIFICATE}
+    by_subject = {f.about: f for f in blockers if f.code == Code.HOST_CERTIFICATE}
     copies: dict[tuple[str, float, float], dict[Finding, tuple[str, str]]] = {}
     for host in state.hosts:
         for c in host.certificates:
@@ -119,20 +121,20 @@ def without_undecided_notes(
 ) -> list[Finding]:
     """If some data sources could not be read, remove the findings for release notes that are not
     known to apply, because the missing data might show that they do not."""
-    if not {f.code for f in blockers} & {UNREACHABLE, UNREAD, UNREAD_CONFIGURATION}:
+    if not any(f.code in _LOGIN_FAILURES for f in blockers):
         return blockers
     undecided = {note.item.id for note in notes if note.verdict != "applies"}
-    return [f for f in blockers if f.code != "PAWL-K001" or f.about.part not in undecided]
+    return [f for f in blockers if f.code != Code.URGENT_NOTE or f.about.part not in undecided]
 
 
 def _merge_confirmations(blockers: list[Finding]) -> list[Finding]:
     """Merge each error from a trial run of a new binary into the existing finding about the same
     setting, so that the setting is reported once."""
-    merged = [f for f in blockers if f.code != "PAWL-C010"]
-    for error in (f for f in blockers if f.code == "PAWL-C010"):
+    merged = [f for f in blockers if f.code != Code.BINARY_REJECTS_CONFIG]
+    for error in (f for f in blockers if f.code == Code.BINARY_REJECTS_CONFIG):
         for index, cause in enumerate(merged):
             same_place = (cause.subject, cause.where) == (error.subject, error.where)
-            if same_place and cause.code in REJECTED_SETTINGS:
+            if same_place and cause.has(Trait.REJECTED_SETTING):
                 confirmation = f"{error.message.rstrip('.')} ({error.code})."
                 merged[index] = replace(cause, message=f"{cause.message} {confirmation}")
                 break
@@ -144,9 +146,9 @@ def _merge_confirmations(blockers: list[Finding]) -> list[Finding]:
 def _without_pdbs_of_lost_nodes(blockers: list[Finding], state: ClusterState) -> list[Finding]:
     """Remove the findings about PodDisruptionBudgets that allow no disruptions (PAWL-W103) if the
     workload has a pod on a NotReady node."""
-    lost = {f.about.name for f in blockers if f.code == "PAWL-N001"}
+    lost = {f.about.name for f in blockers if f.code == Code.NODE_NOT_READY}
     affected = {f"{w.namespace}/{w.kind}/{w.name}" for w in state.workloads if lost & set(w.nodes)}
-    return [f for f in blockers if f.code != "PAWL-W103" or f.about.part not in affected]
+    return [f for f in blockers if f.code != Code.PDB_EXHAUSTED or f.about.part not in affected]
 
 
 def _merge_outage(findings: Sequence[Finding]) -> dict[Finding, Finding | None]:
@@ -158,9 +160,9 @@ def _merge_outage(findings: Sequence[Finding]) -> dict[Finding, Finding | None]:
     if not outages:
         return {}
     cause, *symptoms = outages
-    errors = [f for f in findings if f.code == UNREAD]
-    if cause.code == UNREACHABLE:
-        errors += [f for f in findings if f.code == UNREAD_CONFIGURATION]
+    errors = [f for f in findings if f.code == Code.STATE_UNREAD]
+    if cause.code == Code.HOST_UNREACHABLE:
+        errors += [f for f in findings if f.code == Code.CONFIG_UNREAD]
     # Read errors repeat each other. The one about the same subject explains the cause best.
     quoted = sorted(errors, key=lambda f: f.subject != cause.subject)[:1]
     details = "; ".join(

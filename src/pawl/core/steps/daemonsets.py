@@ -18,6 +18,7 @@ from pawl.core.drain.planning.lost_daemonsets import lost_daemonsets
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.conditions import HOLDS, Verdict, Violated
 from pawl.core.model.errors import Temporary
+from pawl.core.model.findings import Code
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.outages import Regression
 from pawl.core.model.waivers import format_blocker
@@ -91,7 +92,7 @@ async def require_same_daemonsets(ctx: Context, old: str, new: str, *, taints: b
 async def _read_workloads(ctx: Context) -> Workloads:
     """Read the workloads. Raises `Temporary` if a required list was readable only at planning."""
     facts = await ctx.workloads()
-    known = {f.subject for f in ctx.plan.findings if f.code == "PAWL-W000"}
+    known = {f.subject for f in ctx.plan.findings if f.code == Code.WORKLOADS_UNREAD}
     for gap in (g for g in facts.gaps if g.source in ("DaemonSet", "Node", "Pod")):
         unread = unread_workloads(gap.source, gap.why)
         if not (ctx.view().aborted or unread.subject in known or ctx.accepts(unread)):

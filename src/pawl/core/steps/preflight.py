@@ -21,7 +21,7 @@ from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.events import StateObserved
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.findings import Finding, Severity, Trait
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import counted
 from pawl.core.model.run_state import RunState
@@ -40,12 +40,6 @@ from pawl.core.steps.executors import performs
 from pawl.core.steps.groups.replacement import settle_replacements
 from pawl.core.steps.patience import CHECK_INTERVAL_SECONDS, TRANSIENT_SECONDS
 from pawl.core.steps.pod_network import take_baseline
-
-_HEALTH = "C001 C002 C007 E001 E002 E005 E006 N001 N012 W101 W103 W104 W109 W117"
-RECOVERABLE_CODES = frozenset(f"PAWL-{code}" for code in _HEALTH.split())
-"""The codes of the preflight findings about cluster health and whether nodes can be drained. If
-these checks passed at planning time, they usually pass again soon, for example after a Deployment
-rollout or a node reboot."""
 
 
 @performs(Preflight)
@@ -140,7 +134,7 @@ async def _run_preflight_checks(ctx: Context) -> tuple[list[str], bool, str]:
     )
     blockers = _unwaived_blockers(ctx.plan, findings)
     expired = waivers.expiry_errors(ctx.plan.waivers, iso_date(ctx.ports.clock.now()))
-    is_recoverable = not expired and {f.code for f in blockers} <= RECOVERABLE_CODES
+    is_recoverable = not expired and all(f.has(Trait.RECOVERABLE) for f in blockers)
     reasons = [f.sentence() for f in root_causes(blockers, state)]
     reasons += [
         f"{x.workload} now needs a temporary change ({x.kind}) that the plan does not include. "

@@ -16,7 +16,7 @@ from pawl.core.formats.host_config.documents import api_references
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.facts.host_config import Document, FlagUse, HostUse, Setting, Variable
-from pawl.core.model.findings import finding
+from pawl.core.model.findings import Code, finding
 from pawl.core.model.release_notes import URGENT, ReleaseNote, Verdict
 from pawl.core.model.version import Version
 from pawl.core.model.version_table import NEWEST_TESTED
@@ -123,7 +123,9 @@ def using(feature: str) -> Facts:
 
 
 def calling_removed_api(minor: str) -> Facts:
-    return dataclasses.replace(facts_of(), scan=(finding("S001", "a", "b", "c", minor=minor),))
+    return dataclasses.replace(
+        facts_of(), scan=(finding(Code.API_REMOVED, "a", "b", "c", minor=minor),)
+    )
 
 
 APPLIES: list[tuple[int, Facts]] = [

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from pawl.check.inventory import compat, images, inventory, inventory_checks, render
+from pawl.check.inventory import compat, images, inventory, render
 from pawl.check.inventory.facts import (
     Binding,
     Call,
@@ -32,7 +32,7 @@ from pawl.core.formats.go_build_info import Binary
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.facts.workloads import AddOn
-from pawl.core.model.findings import Severity, finding
+from pawl.core.model.findings import Code, Severity, Trait, finding
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.version import Minor
 from pawl.core.release_data import add_on_matrix
@@ -356,7 +356,9 @@ def test_finding_shared_by_several_workloads_is_one_line(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     same = [
-        finding("A002", f"Deployment cert-manager/{name}", "is too old.", "Move it.")
+        finding(
+            Code.ADD_ON_UNSUPPORTED, f"Deployment cert-manager/{name}", "is too old.", "Move it."
+        )
         for name in ("webhook", "cainjector")
     ]
     print_inventory(
@@ -428,14 +430,14 @@ def test_json_round_trips() -> None:
 
 def test_every_code_is_documented_and_shown_by_an_example() -> None:
     page = (ROOT / "docs/reference/findings.md").read_text()
-    for code in inventory_checks.CODES:
+    for code in Code.having(Trait.INVENTORY):
         assert f"### {code}:" in page, code
     shown = {f.code for f in build().findings}
     shown |= {f.code for f in build(facts=msgspec.structs.replace(FACTS, workloads=(
         workload("x", "cert-manager", "cert-manager-controller:v1.4.0"),
         workload("x", "flannel", "flannel/flannel:v0.27.0"),
     ), server="1.36.0")).findings}  # fmt: skip
-    assert shown == set(inventory_checks.CODES)
+    assert shown == set(Code.having(Trait.INVENTORY))
 
 
 def test_summary_does_not_show_the_target_as_an_unknown_server_version() -> None:

@@ -3,16 +3,12 @@ CLI."""
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 from pawl.core.drain.planning.move_plan import MovePlan
-from pawl.core.drain.planning.obstacles import CODES
 from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.scenario import replace_all
 from support.cases import Case, cases
-from support.paths import ROOT
 from support.workloads import cluster_of
 
 CASES = cases("workloads")
@@ -41,10 +37,3 @@ def test_each_pod_moves_once_to_a_new_node(case: Case) -> None:
     assert len(pods) == len(set(pods))
     old = {name for wave in made.waves for name in wave.old}
     assert all(m.source in old and m.target not in old for m in made.moves)
-
-
-def test_every_code_is_documented_with_its_meaning() -> None:
-    page = (ROOT / "docs/reference/findings.md").read_text()
-    assert set(re.findall(r"^### (PAWL-W1\w+)", page, re.MULTILINE)) == set(CODES)
-    for code, meaning in CODES.items():
-        assert f"### {code}: {meaning}" in page

@@ -12,11 +12,10 @@ from pawl.core.model import waivers as accept
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import ConfigError, Refused
 from pawl.core.model.facts.host_config import FlagUse, HostUse
-from pawl.core.model.findings import Finding, Severity
+from pawl.core.model.findings import Code, Finding, Severity
 from pawl.core.model.plan import Plan, SkippedCheck, Target, decode, encode
 from pawl.core.model.release_notes import EvaluatedNote, ReleaseNote
 from pawl.core.planning.planner import plan
-from pawl.core.preflight import checks
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from support.cluster_states import TAKEN_AT, cluster, config
 
@@ -81,14 +80,14 @@ def test_unmatched_waiver_has_no_effect_and_is_reported() -> None:
     assert unused.waivers == ()
 
 
-@pytest.mark.parametrize("code", [c for c in checks.CODES if c[5] in "ECHNW"])
+@pytest.mark.parametrize("code", [str(c) for c in Code if c[5] in "ECHNPR"])
 def test_run_safety_checks_cannot_be_waived(code: str) -> None:
     entry = {"code": code, "owner": "a", "expires": "2027-01-31", "reason": "b"}
-    if code[5:] in ("H019", "H023", "H025", "H060", "H061", "C010", "W000", "W117"):
-        assert accept.decode([entry | {"subject": "a"}], "w", checks.CODES)
+    if code[5:] in ("H019", "H023", "H025", "H060", "H061", "C010"):
+        assert accept.decode([entry | {"subject": "a"}], "w", set(Code))
         return
     with pytest.raises(ConfigError, match="cannot be waived"):
-        accept.decode([entry], "w", checks.CODES)
+        accept.decode([entry], "w", set(Code))
 
 
 def test_rule_that_names_a_code_does_not_waive_a_plan_finding() -> None:
@@ -114,11 +113,11 @@ def test_all_waiver_file_errors_are_reported_together() -> None:
                 ]
             },
             "waivers.yaml",
-            checks.CODES,
+            set(Code),
         )
     assert len(caught.value.problems) == 8
     with pytest.raises(ConfigError, match="expected a list"):
-        accept.decode({"waiver": []}, "waivers.yaml", checks.CODES)
+        accept.decode({"waiver": []}, "waivers.yaml", set(Code))
 
 
 def test_unquoted_date_stays_a_string_and_lint_entries_are_skipped(
@@ -130,7 +129,7 @@ def test_unquoted_date_stays_a_string_and_lint_entries_are_skipped(
         "- {rule: api-removed, owner: a, expires: 2027-01-31, reason: b}\n"
         "- {code: PAWL-U001, owner: a, expires: 2027-01-31, reason: b}\n"
     )
-    (waiver,) = accept.decode(read(file), str(file), checks.CODES)
+    (waiver,) = accept.decode(read(file), str(file), set(Code))
     assert waiver.expires == "2027-01-31"
 
 

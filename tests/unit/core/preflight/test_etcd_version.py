@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.actions import Finalization
 from pawl.core.model.errors import Refused
+from pawl.core.model.findings import Code
 from pawl.core.model.plan import Target
 from pawl.core.planning.planner import plan
 from pawl.core.preflight import checks
@@ -81,7 +82,7 @@ def test_every_refusal_of_the_planner_has_a_code(change: dict[str, object]) -> N
         with pytest.raises(Refused) as refused:
             plan(cluster.state(), replace(Target(kubernetes="1.37.0"), **change), cluster.config)
         codes = {reason.split()[0] for reason in refused.value.reasons}
-        assert codes <= set(checks.CODES)
+        assert codes <= set(Code)
         assert any(code.startswith("PAWL-P") for code in codes)
 
     run_virtual(refuse())

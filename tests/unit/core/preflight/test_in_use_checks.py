@@ -12,11 +12,11 @@ from pawl.check.scan import plan_checks
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.facts.host_config import Document, FlagUse, HostUse, Setting, Variable
-from pawl.core.model.findings import Finding, Location, Severity
+from pawl.core.model.findings import Code, Finding, Location, Severity
 from pawl.core.model.plan import Target
 from pawl.core.model.release_notes import EvaluatedNote, ReleaseNote
 from pawl.core.preflight import checks
-from pawl.core.preflight.checks import CODES, Facts
+from pawl.core.preflight.checks import Facts
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.store import default_release_data
 from support.cluster_states import cluster, config
@@ -292,7 +292,7 @@ def test_missing_information_is_reported() -> None:
 def test_every_in_use_code_has_a_test_case() -> None:
     proven = {f"PAWL-{c}" for c, *_ in CASES} | {"PAWL-U013"}
     proven |= {"PAWL-U020", "PAWL-U021"}  # tests/unit/app/test_kubespray_plans.py
-    assert proven == {c for c in CODES if c.startswith("PAWL-U")}
+    assert proven == {c for c in Code if c.startswith("PAWL-U")}
 
 
 def test_no_findings_without_evidence() -> None:

@@ -14,7 +14,7 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import Certificate, ClusterState, Installed, Unread
 from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.facts.workloads import Workload
-from pawl.core.model.findings import Subject, finding
+from pawl.core.model.findings import Code, Subject, finding
 from pawl.core.model.plan import Target
 from pawl.core.model.release_notes import EvaluatedNote, ReleaseNote
 from pawl.core.model.settings.config import Config
@@ -67,16 +67,18 @@ def test_each_failed_machine_is_its_own_cause() -> None:
 
 def test_unrelated_blocker_on_an_unreachable_machine_is_kept() -> None:
     blockers = [
-        finding("H002", "host worker-1", "is unreachable.", ""),
-        finding("U008", "containerd 1.5 on worker-1", "is too old.", ""),
+        finding(Code.HOST_UNREACHABLE, "host worker-1", "is unreachable.", ""),
+        finding(Code.RUNTIME_TOO_OLD, "containerd 1.5 on worker-1", "is too old.", ""),
     ]
     assert root_causes(blockers, cluster()) == blockers
 
 
 def test_removed_flag_is_not_repeated_by_the_target_binary() -> None:
     place = "worker-1:/kubelet.env:1"
-    removed = finding("U003", "kubelet on worker-1", "runs with --old.", "", where=place)
-    same = finding("C010", "kubelet on worker-1", "kubelet rejects --old", "", where=place)
+    removed = finding(Code.FLAG_REMOVED, "kubelet on worker-1", "runs with --old.", "", where=place)
+    same = finding(
+        Code.BINARY_REJECTS_CONFIG, "kubelet on worker-1", "kubelet rejects --old", "", where=place
+    )
     other = replace(same, where="worker-1:/config.yaml:7")
     assert root_causes([same, other, removed], cluster()) == [
         replace(removed, message="runs with --old. kubelet rejects --old (PAWL-C010)."),
@@ -130,15 +132,19 @@ def test_expiring_ca_on_every_host_is_one_finding() -> None:
 
 
 def test_missing_file_is_not_also_reported_as_unreadable() -> None:
-    missing = finding("H014", "/audit.yaml on cp-1", "does not exist.", "Restore the file.")
-    unread = finding("U012", "/audit.yaml (audit policy of kube-apiserver) on cp-1", "no.", "")
+    missing = finding(
+        Code.FILE_MISSING, "/audit.yaml on cp-1", "does not exist.", "Restore the file."
+    )
+    unread = finding(
+        Code.CONFIG_UNREAD, "/audit.yaml (audit policy of kube-apiserver) on cp-1", "no.", ""
+    )
     assert root_causes([missing, unread], cluster()) == [missing]
 
 
 def test_pdb_that_a_lost_node_uses_up_is_not_a_second_blocker() -> None:
     db = Workload(kind="StatefulSet", namespace="a", name="db", desired=3, ready=2, nodes=("w",))
     state = replace(cluster(), workloads=(db, replace(db, name="other", nodes=("x",))))
-    lost = finding("N001", Subject("node", "w"), "is not Ready.", "Fix it.")
+    lost = finding(Code.NODE_NOT_READY, Subject("node", "w"), "is not Ready.", "Fix it.")
     symptom, unrelated = (
         Obstacle(
             code="PAWL-W103", subject="pdb", workload=f"a/StatefulSet/{n}", message="", remedy=""

@@ -25,7 +25,7 @@ from pawl.core.drain.planning.restart_rules import describe_denial
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.findings import Severity
+from pawl.core.model.findings import Code, Severity, Trait
 from pawl.core.model.kube.facts import Pod as PlannedPod
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.kube.owners import BUILT_IN, is_task
@@ -37,9 +37,6 @@ LAST_TIER = 1 << 30
 ALL_READY = 1 << 30
 """A special value for the number of Ready pods that a drain waits for. It means all desired
 replicas of the workload."""
-AWAITED_CODES = frozenset(f"PAWL-W{number}" for number in (101, 102, 103, 104, 109, 110))
-"""The blockers that depend on current readiness and capacity. The Eviction API or the drain's
-availability rules enforce them by waiting, so they do not pause a run."""
 
 
 class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
@@ -164,7 +161,7 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
     blockers = [
         o
         for o in move_plan.obstacles
-        if o.severity is Severity.BLOCKER and o.code not in AWAITED_CODES
+        if o.severity is Severity.BLOCKER and not o.has(Trait.AWAITED)
     ]
     order = DrainOrder(ctx.plan, drains, databases, blockers)
     existing = {c.key for c in facts.claims if not c.terminating}
@@ -192,7 +189,7 @@ def _already_broken(move_plan: MovePlan, ctx: Context) -> dict[str, int]:
 
     A workload that fails during the run is not included, because the upgrade may be the cause.
     """
-    failing = {o.workload for o in move_plan.obstacles if o.code == "PAWL-W117"}
+    failing = {o.workload for o in move_plan.obstacles if o.code == Code.WORKLOAD_DEGRADED}
     broken = {w.key: 0 for w in move_plan.workloads if ctx.applications.may_go_down(w.key)}
     for w in (w for w in move_plan.workloads if w.key in failing or w.ready < w.replicas):
         if w.kind == "Job" or w.method == "wait":

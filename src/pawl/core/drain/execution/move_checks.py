@@ -12,7 +12,7 @@ from pawl.core.drain.execution.drain_order import DrainOrder, drain_order
 from pawl.core.drain.planning.find_obstacles import opt_out_obstacle
 from pawl.core.engine.context import Context
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, Trait, finding
 from pawl.core.model.kube.owners import is_task
 from pawl.core.ports.kube import Pod
 
@@ -20,12 +20,9 @@ MAX_LIST_AGE_SECONDS = 1.0
 """The seconds for which evictions share one list of the node's pods."""
 
 
-STORAGE_CODES = ("PAWL-W106", "PAWL-W107")
-
-
 def is_deletion_waived(pod: Pod, ctx: Context) -> bool:
     """Return whether a waiver permits deleting this pod, which has no controller."""
-    found = finding("W105", f"pod {pod.namespace}/{pod.name}", "", "")
+    found = finding(Code.UNMANAGED_POD, f"pod {pod.namespace}/{pod.name}", "", "")
     return ctx.accepts(replace(found, uid=pod.uid))
 
 
@@ -35,7 +32,12 @@ def unread_workloads(source: str, why: str) -> Finding:
         "Restore read access. Without it, a drain can delete node-local data and evicts pods in no "
         "particular order."
     )
-    return finding("W000", f"workloads of {source}", f"{source} could not be read: {why}", remedy)
+    return finding(
+        Code.WORKLOADS_UNREAD,
+        f"workloads of {source}",
+        f"{source} could not be read: {why}",
+        remedy,
+    )
 
 
 class NodePods:
@@ -70,7 +72,7 @@ class NodePods:
             # The drain itself can cause other blockers, such as pods that are not Ready yet.
             order.blockers = [
                 *order.blockers,
-                *(o for o in new.blockers if o.code in STORAGE_CODES),
+                *(o for o in new.blockers if o.has(Trait.STORAGE)),
             ]
 
     async def can_move(self) -> Verdict:

@@ -16,7 +16,7 @@ from pawl.core.drain.inventory.classify import (
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, Method, MoveConstraints
 from pawl.core.drain.inventory.pdb_analysis import PdbAnalysis
 from pawl.core.drain.planning.obstacles import RETRY_REMEDY, Obstacle, Resolution
-from pawl.core.model.findings import Severity, Subject
+from pawl.core.model.findings import Code, Severity, Subject
 from pawl.core.model.kube.facts import Claim, Controller, Pod, PodShape
 from pawl.core.model.kube.quantity import format_bytes
 from pawl.core.model.plural import counted
@@ -66,7 +66,7 @@ def pdb_obstacle(
         "relaxes it"
     )
     return Obstacle(
-        code="PAWL-W101",
+        code=Code.PDB_NEVER_ALLOWS,
         about=Subject.of("PodDisruptionBudget", pdb.budget),
         workload=controller.key,
         blocks_forever=True,
@@ -114,7 +114,7 @@ def _unhealthy_pods(
         return None  # the pods may become Ready on another node, or are still starting
     reason = f" ({unready[0].waiting})" if unready[0].waiting else ""
     return Obstacle(
-        code="PAWL-W103",
+        code=Code.PDB_EXHAUSTED,
         about=Subject.of("PodDisruptionBudget", pdb.budget),
         workload=controller.key,
         blocks_forever=True,
@@ -173,7 +173,7 @@ def overlapping_pdb_obstacles(
         pdbs = constraints.budgets.by_pod.get(p.key, ())
         if len(pdbs) > 1:
             yield Obstacle(
-                code="PAWL-W102",
+                code=Code.PDB_OVERLAP,
                 workload=p.owner,
                 blocks_forever=True,
                 message=f"has pods that {len(pdbs)} PodDisruptionBudgets select "
@@ -195,7 +195,7 @@ def downtime_obstacles(
     ready = sum(p.ready and not p.terminating for p in all_pods)
     if controller.replicas == 1 or (ready == 1 and any(p.ready for p in moving)):
         yield Obstacle(
-            code="PAWL-W113",
+            code=Code.EVICTION_DOWNTIME,
             workload=controller.key,
             message=f"is down while its only Ready pod moves. {why}",
             remedy="Notify its users, or run a second replica.",
@@ -205,7 +205,7 @@ def downtime_obstacles(
         )
     elif can_switch_over(controller, all_pods) and any(p.primary for p in moving):
         yield Obstacle(
-            code="PAWL-W114",
+            code=Code.PRIMARY_SWITCHOVER,
             workload=controller.key,
             message="accepts no writes while its primary switches over to a replica. The drains "
             f"cause up to {counted(len(nodes), 'switchover')}.",
@@ -223,7 +223,7 @@ def leader_obstacles(controller: Controller, moving: Sequence[Pod]) -> Iterable[
     has_chosen = MOVE_ANNOTATION in controller.annotations
     if moving and controller.elects_leader and is_probed and not has_chosen:
         yield Obstacle(
-            code="PAWL-W124",
+            code=Code.READY_ONLY_AS_LEADER,
             workload=controller.key,
             message="uses leader election. If its new pod runs but does not become Ready, pawl "
             "evicts the old pod, and the workload is down until the new pod is the leader.",
@@ -262,7 +262,7 @@ def _do_not_evict(
 def opt_out_obstacle(workload: str, pod: str, annotation: str) -> Obstacle:
     """Return the blocker for a pod ("namespace/name") that opts out of eviction."""
     return Obstacle(
-        code="PAWL-W111",
+        code=Code.EVICTION_OPT_OUT,
         workload=workload,
         message=f"pod {pod} opts out of eviction with the annotation {annotation}.",
         remedy="Move the pod at a time that suits its owner, or remove the annotation.",
@@ -276,7 +276,7 @@ def _finalizers(
     stuck = next((p for p in with_finalizers if p.terminating), None)
     if stuck is not None:
         yield Obstacle(
-            code="PAWL-W110",
+            code=Code.POD_FINALIZER,
             about=Subject.of("pod", stuck.key),
             workload=controller.key,
             blocks_forever=True,
@@ -286,7 +286,7 @@ def _finalizers(
     running = next((p for p in with_finalizers if not p.terminating), None)
     if running is not None:
         yield Obstacle(
-            code="PAWL-W110",
+            code=Code.POD_FINALIZER,
             about=Subject.of("pod", running.key),
             workload=controller.key,
             message="will keep terminating after its eviction until finalizer "
@@ -302,7 +302,7 @@ def _long_grace_period(
     grace = _shape(controller, moving).grace
     if grace > constraints.eviction_timeout:
         yield Obstacle(
-            code="PAWL-W112",
+            code=Code.LONG_GRACE_PERIOD,
             workload=controller.key,
             message=f"may take {grace:.0f} s to terminate (terminationGracePeriodSeconds), but a "
             f"drain waits only {constraints.eviction_timeout:.0f} s.",
@@ -318,7 +318,7 @@ def _claims(
     missing = [n for n in named if f"{controller.namespace}/{n}" not in constraints.claims]
     if missing and moving:
         yield Obstacle(
-            code="PAWL-W107",
+            code=Code.CLAIM_MISSING,
             workload=controller.key,
             blocks_forever=True,
             message=f"uses the PersistentVolumeClaim {missing[0]}, which does not exist, so a "
@@ -330,7 +330,7 @@ def _claims(
         is_used = any(claim.name in p.claims and not p.terminating for p in moving)
         if claim.terminating and is_used and not claim.ephemeral:
             yield Obstacle(
-                code="PAWL-W106",
+                code=Code.LOCAL_DATA,
                 workload=controller.key,
                 message=f"uses the claim {claim.name}, which is being deleted. An eviction "
                 "completes that deletion, which can delete the volume.",
@@ -339,7 +339,7 @@ def _claims(
         volume = constraints.volumes.get(claim.volume)
         if constraints.in_place and volume and volume.local and not volume.node_terms:
             yield Obstacle(
-                code="PAWL-W106",
+                code=Code.LOCAL_DATA,
                 workload=controller.key,
                 message=f"claim {claim.name} is the hostPath volume {volume.name}, which has no "
                 "node affinity. After the drain, the pod can start on a node without its data.",
@@ -358,7 +358,7 @@ def _empty_dir_data(
     if loses_data and (large or controller.kind == "StatefulSet"):
         limit = f" of up to {format_bytes(s.empty_dir_limit)}" if s.empty_dir_limit else ""
         yield Obstacle(
-            code="PAWL-W106",
+            code=Code.LOCAL_DATA,
             workload=controller.key,
             message=f"stores data in an emptyDir{limit}, which is lost when the pod is evicted.",
             remedy="Check that the data can be recreated, or use a persistent volume.",
@@ -372,7 +372,7 @@ def _host_paths(
     paths = _shape(controller, moving).host_paths
     if paths and not constraints.in_place and class_of(controller) not in ("DaemonSet", "static"):
         yield Obstacle(
-            code="PAWL-W106",
+            code=Code.LOCAL_DATA,
             workload=controller.key,
             message=f"mounts the hostPath {', '.join(paths)}, which a new node may not have.",
             remedy="Check that the path exists on new nodes, or that it may be empty.",
@@ -398,7 +398,7 @@ def _host_data(
         and not runs_to_completion(controller, moving)
     ):
         yield Obstacle(
-            code="PAWL-W106",
+            code=Code.LOCAL_DATA,
             workload=controller.key,
             message=f"mounts the hostPath {', '.join(paths)}. The drain moves its pod to another "
             "node, where that directory has different contents.",
@@ -416,7 +416,7 @@ def start_order_obstacles(
     first = min((p for p in all_pods if not p.ready), key=lambda p: p.ordinal, default=None)
     if first and any(p.ready and p.ordinal > first.ordinal for p in moving):
         yield Obstacle(
-            code="PAWL-W122",
+            code=Code.STATEFULSET_STUCK,
             workload=controller.key,
             message=f"starts its pods in order, and pod {first.name} is not Ready. An evicted pod "
             "with a higher ordinal is not recreated until that changes, and the run then pauses.",
@@ -431,7 +431,7 @@ def _custom_scheduler(
     name = _shape(controller, moving).scheduler
     if name != "default-scheduler":
         yield Obstacle(
-            code="PAWL-W120",
+            code=Code.CUSTOM_SCHEDULER,
             workload=controller.key,
             message=f"uses the scheduler {name}, but pawl only simulates the default scheduler.",
             remedy="Check manually that this scheduler can place the pods on the remaining nodes.",
@@ -463,7 +463,7 @@ def operator_obstacles(controller: Controller, constraints: MoveConstraints) -> 
     eviction_webhooks = [h for h in constraints.hooks if h.evictions and h.service]
     if eviction_webhooks:
         yield Obstacle(
-            code="PAWL-W115",
+            code=Code.EVICTION_WEBHOOK,
             workload=controller.key,
             message=f"webhook {eviction_webhooks[0].name} is called for each eviction, and may "
             "deny it in order to move the pod itself.",

@@ -40,7 +40,7 @@ from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
 from pawl.core.model.facts.markers import CORDON, is_cordoned_by_pawl
-from pawl.core.model.findings import Severity, Subject
+from pawl.core.model.findings import Code, Severity, Subject, Trait
 from pawl.core.model.kube.facts import ZONE, Workloads
 from pawl.core.model.planned_change import PlannedChange
 from pawl.core.model.settings.pace import Pace
@@ -50,9 +50,6 @@ from pawl.core.model.version_table import UNHEALTHY_EVICTION_SINCE, WIDE_NODE_SK
 if TYPE_CHECKING:
     from pawl.core.model.plan import Target
 
-ADVICE = ("PAWL-W116", "PAWL-W119")
-"""The codes of the obstacles that do not affect the plan. Only `pawl check workloads` reports
-them."""
 NODE_PORT_CONTROLLER = "aws-load-balancer-controller"
 """The image of a controller that also sends the traffic of Ingresses to NodePort Services."""
 
@@ -183,7 +180,7 @@ def forecast_drains(
         facts,
         drained={name for scenario in scenarios for name in scenario.old},
         cordoned={n.name for n in state.nodes if n.unschedulable and not is_cordoned_by_pawl(n)},
-        node_bound={o.workload for o in forecast.obstacles if o.code == "PAWL-W121"},
+        node_bound={o.workload for o in forecast.obstacles if o.code == Code.NODE_BOUND_POD},
     )
     return msgspec.structs.replace(forecast, obstacles=(*forecast.obstacles, *excluded))
 
@@ -219,7 +216,7 @@ def _forecast(
     unhealthy: dict[str, tuple[str, ...]] = {}
     others = []
     for o in _relevant_obstacles(move_plan):
-        if o.code == "PAWL-W117":
+        if o.code == Code.WORKLOAD_DEGRADED:
             backends = move_plan.graph.backends
             unhealthy[o.workload] = tuple(s for s in backends if o.workload in backends[s])
             others.append(o)
@@ -229,7 +226,7 @@ def _forecast(
             others.append(msgspec.structs.replace(o, **blocker))
         else:
             others.append(o)
-    bound = {o.workload: o.nodes for o in others if o.code == "PAWL-W121"}
+    bound = {o.workload: o.nodes for o in others if o.code == Code.NODE_BOUND_POD}
     services = list(single_endpoint_obstacles(facts, set(nodes), moving, bound))
     others += lost_daemonsets(facts, scenario.deleted, surge=replaced)
     if replaced:
@@ -256,7 +253,12 @@ def _undrained_workloads(facts: Workloads, state: ClusterState) -> list[Obstacle
     only = tuple(n.name for n in state.nodes if is_only_node(n.name, state.nodes))
     return [
         Obstacle(
-            code="PAWL-W121", workload=key, message="", remedy="", downtime="node-bound", nodes=only
+            code=Code.NODE_BOUND_POD,
+            workload=key,
+            message="",
+            remedy="",
+            downtime="node-bound",
+            nodes=only,
         )
         for key in {p.owner for p in facts.pods if p.node in only and p.ready and not p.mirror}
     ]
@@ -316,17 +318,17 @@ def _relevant_obstacles(move_plan: MovePlan) -> Iterator[Obstacle]:
     """Yield the obstacles that affect the run. A loss of capacity counts only if it is downtime
     that no other finding reports."""
     moving = {w.key for w in move_plan.workloads if w.moving}
-    down = {o.workload for o in move_plan.obstacles if o.code == "PAWL-W121"}
+    down = {o.workload for o in move_plan.obstacles if o.code == Code.NODE_BOUND_POD}
     down |= {w.key for w in move_plan.workloads if not w.ready}
     for o in move_plan.obstacles:
-        if o.code == "PAWL-W113" and (o.severity is Severity.INFO or o.workload in down):
+        if o.code == Code.EVICTION_DOWNTIME and (o.severity is Severity.INFO or o.workload in down):
             continue
         is_general = o.severity is Severity.BLOCKER or o.code in (
-            "PAWL-W109",
-            "PAWL-W117",
-            "PAWL-W127",
+            Code.WEBHOOK_NOT_REDUNDANT,
+            Code.WORKLOAD_DEGRADED,
+            Code.STORAGE_UNHEALTHY,
         )
-        if is_general or (o.workload in moving and o.code not in ADVICE):
+        if is_general or (o.workload in moving and not o.has(Trait.ADVICE)):
             yield o
 
 
@@ -354,7 +356,7 @@ def _returning_pods(
         {p.owner for p in pods if any(t.tolerates(CORDON) for t in p.shape.tolerations)}
     ):
         yield Obstacle(
-            code="PAWL-W125",
+            code=Code.POD_CAN_RETURN,
             workload=key,
             message="tolerates the cordon, so its pod can return to a drained node. A reboot, a "
             "runtime upgrade or the machine's deletion then stops that pod without an eviction.",
@@ -379,7 +381,7 @@ def _zone_obstacles(
     for w in moving:
         if w.zones and w.key in multi_zone_workloads:
             yield Obstacle(
-                code="PAWL-W104",
+                code=Code.POD_UNSCHEDULABLE,
                 workload=w.key,
                 message=f"has volumes in {' and '.join(w.zones)}, but a new node of its pool may "
                 "be created in another zone.",
@@ -452,7 +454,7 @@ def single_endpoint_obstacles(
         if drained := sorted(node for node in affecting if node in nodes):
             waits = pod.owner in node_bound
             yield Obstacle(
-                code="PAWL-W121" if waits else "PAWL-W113",
+                code=Code.NODE_BOUND_POD if waits else Code.EVICTION_DOWNTIME,
                 subject=f"{service.namespace}/Service/{service.name}",
                 about=Subject("Service", service.name, service.namespace),
                 workload=pod.owner,

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.drain.planning.replicated_storage import deletion_obstacles
-from pawl.core.model.findings import Subject
+from pawl.core.model.findings import Code, Subject
 from pawl.core.model.kube.facts import HOSTNAME, Node, Pod, Volume, Workloads
 from pawl.core.model.plural import abbreviate
 
@@ -46,7 +46,7 @@ def local_data_obstacles(facts: Workloads, deleted: Collection[str]) -> Iterator
         if homes and (volume.local or not _storage_nodes(volume, [*kept.values()])):
             data = f"the data of claim {claim.key}" if claim else "the data of a deleted claim"
             yield Obstacle(
-                code="PAWL-W106",
+                code=Code.LOCAL_DATA,
                 about=Subject("PersistentVolume", volume.name),
                 uid=volume.uid,
                 workload=pods[0].owner if pods else "",

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from pawl.core.drain.inventory.node_filters import node_mismatch
 from pawl.core.drain.planning.obstacles import Obstacle
-from pawl.core.model.findings import Severity
+from pawl.core.model.findings import Code, Severity
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.plural import abbreviate
 
@@ -33,7 +33,7 @@ def lost_daemonsets(
         }
         if reasons:
             yield Obstacle(
-                code="PAWL-W128",
+                code=Code.MANUAL_NODE_LABEL,
                 workload=daemon.key,
                 message=f"excludes nodes that {min(reasons.values())}, and runs on "
                 f"{abbreviate(sorted(reasons))} only because of a label that was added manually.",

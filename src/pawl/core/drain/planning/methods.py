@@ -35,7 +35,7 @@ from pawl.core.drain.planning.restart_rules import (
     state_blocker,
     strategy_blocker,
 )
-from pawl.core.model.findings import Severity, Subject
+from pawl.core.model.findings import Code, Severity, Subject
 from pawl.core.model.kube.facts import Controller, FrozenStruct, Pod
 from pawl.core.model.kube.owners import is_task
 
@@ -131,7 +131,7 @@ def choose_method(
     if choice not in ("evict", method):
         obstacles.append(
             Obstacle(
-                code="PAWL-W123",
+                code=Code.MOVE_METHOD_UNUSABLE,
                 workload=controller.key,
                 message=f"has the annotation {MOVE_ANNOTATION}: {choice}, which pawl cannot apply. "
                 + (blocker if choice == "restart" else "The valid values are restart and evict."),
@@ -142,7 +142,7 @@ def choose_method(
     if restarts and not controller.shape.has_readiness_probe and not controller.shape.gates:
         obstacles.append(
             Obstacle(
-                code="PAWL-W119",
+                code=Code.NO_READINESS_PROBE,
                 workload=controller.key,
                 message="has no readiness probe: a new pod counts as Ready as soon as it runs.",
                 remedy="Add a readiness probe, or set minReadySeconds to the pod's startup time.",
@@ -196,7 +196,7 @@ def _bare(
             obstacles.append(found)
     obstacles.append(
         Obstacle(
-            code="PAWL-W105",
+            code=Code.UNMANAGED_POD,
             about=Subject("pod", controller.name, controller.namespace),
             workload=controller.key,
             uid=moving[0].uid,
@@ -218,7 +218,7 @@ def _task_obstacle(controller: Controller, constraints: MoveConstraints) -> Obst
     """Announce the wait for a pod without a Job. It is limited, as an idle runner never exits."""
     annotate = f", or annotate it with {MOVE_ANNOTATION}=evict" * (class_of(controller) != "bare")
     return Obstacle(
-        code="PAWL-W118",
+        code=Code.NO_DEADLINE,
         workload=controller.key,
         message="has a pod that runs to completion. The drain waits for it, and pauses the run "
         f"after {constraints.eviction_timeout:.0f} s (policy.timeouts.eviction).",
@@ -244,7 +244,7 @@ def _job(
         if pdb.max_allowed == 0:
             obstacles.append(
                 Obstacle(
-                    code="PAWL-W101",
+                    code=Code.PDB_NEVER_ALLOWS,
                     about=Subject.of("PodDisruptionBudget", pdb.budget),
                     workload=controller.key,
                     blocks_forever=True,
@@ -259,7 +259,7 @@ def _job(
         fatal = controller.backoff_limit == 0
         obstacles.append(
             Obstacle(
-                code="PAWL-W108",
+                code=Code.JOB_FAILURE,
                 workload=controller.key,
                 message="counts an eviction as a pod failure"
                 + (" and allows no failures (backoffLimit: 0)." if fatal else "."),
@@ -272,7 +272,7 @@ def _job(
     if running and controller.deadline is None and not controller.suspended:
         obstacles.append(
             Obstacle(
-                code="PAWL-W118",
+                code=Code.NO_DEADLINE,
                 workload=controller.key,
                 message="has no activeDeadlineSeconds, so the drain may wait for it indefinitely.",
                 remedy="Wait for the Job, set a deadline, or annotate it with "

@@ -1,4 +1,4 @@
-"""Obstacles to draining a node, with their finding codes and resolutions.
+"""Obstacles to draining a node, with their resolutions.
 
 The plan resolves the obstacles that it can, and any temporary change is recorded and reverted
 afterward. Other blockers need manual action before the upgrade. pawl never forces an eviction after
@@ -24,39 +24,6 @@ RESOLUTIONS: dict[Resolution, str] = {
 }
 """A description of each way to resolve a problem that blocks a drain, in order of preference."""
 
-CODES: dict[str, str] = {
-    "PAWL-W101": "a PodDisruptionBudget never allows an eviction",
-    "PAWL-W102": "several PodDisruptionBudgets select one pod",
-    "PAWL-W103": "unhealthy pods exhaust a PodDisruptionBudget",
-    "PAWL-W104": "a pod cannot be scheduled on any remaining node",
-    "PAWL-W105": "a pod has no controller",
-    "PAWL-W106": "a pod stores data on its node",
-    "PAWL-W107": "a PersistentVolumeClaim does not exist",
-    "PAWL-W108": "an eviction would count as a Job failure",
-    "PAWL-W109": "a fail-closed webhook has no redundant backend",
-    "PAWL-W110": "a finalizer delays the deletion of a pod",
-    "PAWL-W111": "a pod opts out of eviction",
-    "PAWL-W112": "a grace period exceeds the eviction timeout",
-    "PAWL-W113": "an eviction causes downtime",
-    "PAWL-W114": "an operator must switch over a primary",
-    "PAWL-W115": "a webhook can deny evictions",
-    "PAWL-W116": "a dependency annotation refers to an unknown object",
-    "PAWL-W117": "a workload is already degraded",
-    "PAWL-W118": "a Job or a similar pod has no deadline",
-    "PAWL-W119": "a workload has no readiness probe",
-    "PAWL-W120": "a workload uses a custom scheduler",
-    "PAWL-W121": "a pod is down until its node is upgraded",
-    "PAWL-W122": "a broken StatefulSet pod keeps later pods from restarting",
-    "PAWL-W123": "a requested move method cannot be used",
-    "PAWL-W124": "a restarted pod may be Ready only as the leader",
-    "PAWL-W125": "a pod can return to a drained node",
-    "PAWL-W126": "a storage system keeps replicas on a machine that is deleted",
-    "PAWL-W127": "replicated storage is unhealthy or unreadable",
-    "PAWL-W128": "a DaemonSet depends on a manual node label",
-    "PAWL-W129": "a load balancer can lose all endpoints of a Service",
-}
-"""The title of each finding code that `pawl check workloads` reports. The codes are described in
-docs/reference/findings.md."""
 DEGRADED_REMEDY = "Fix the workload, or leave it as it is: the run does not wait for these pods."
 RETRY_REMEDY = (
     "No action is needed. If the operator does not allow the eviction within "

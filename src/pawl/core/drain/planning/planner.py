@@ -41,7 +41,7 @@ from pawl.core.drain.planning.scope import MoveScope
 from pawl.core.drain.planning.webhooks import webhook_obstacles
 from pawl.core.formats.workloads.collector import BARE, STATIC
 from pawl.core.model.facts.markers import CORDON
-from pawl.core.model.findings import Severity, Subject
+from pawl.core.model.findings import Code, Severity, Subject
 from pawl.core.model.kube.facts import Controller, Node, Pod, Workloads
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.settings.layout import STATIC_PODS
@@ -193,7 +193,7 @@ def _degraded(scope: MoveScope, workloads: Iterable[str]) -> Iterable[Obstacle]:
         for pod in unready[:1]:
             cause = f"{pod.key}: {pod.waiting or ('not Ready' if pod.node else 'not scheduled')}"
         yield Obstacle(
-            code="PAWL-W117",
+            code=Code.WORKLOAD_DEGRADED,
             workload=key,
             message=f"{desired - ready} of {desired} pods are not Ready before the run ({cause}).",
             remedy=DEGRADED_REMEDY,
@@ -212,7 +212,7 @@ def _is_control_plane_mirror(pod: Pod) -> bool:
 def _unknown_dependencies(annotations: Iterable[tuple[str, str]]) -> Iterable[Obstacle]:
     for workload, message in annotations:
         yield Obstacle(
-            code="PAWL-W116",
+            code=Code.DEPENDENCY_UNKNOWN,
             subject=workload,
             about=Subject.of_workload(workload),
             message=message,
@@ -364,7 +364,7 @@ def node_bound_obstacles(
             continue
         if controller.pinned:
             yield Obstacle(
-                code="PAWL-W104",
+                code=Code.POD_UNSCHEDULABLE,
                 workload=key,
                 message=f"sets nodeName: {controller.pinned} in its pod template, so its "
                 "replacement pod starts on the cordoned node and runs during the kubelet upgrade.",
@@ -390,7 +390,7 @@ def node_bound_obstacles(
         if causes:
             nodes = sorted(causes)
             yield Obstacle(
-                code="PAWL-W121",
+                code=Code.NODE_BOUND_POD,
                 workload=key,
                 message=(
                     f"has a pod on {abbreviate(nodes)} that cannot run on any other node because "
@@ -434,7 +434,7 @@ def with_stalling_pdbs(
     settled = {
         o.subject
         for o in obstacles
-        if o.code == "PAWL-W101" and o.resolution in ("", "operator", "retry")
+        if o.code == Code.PDB_NEVER_ALLOWS and o.resolution in ("", "operator", "retry")
     }
     stalls = {o.subject: o for o in _stalls(scope, constraints) if o.subject not in settled}
     return [*(o for o in obstacles if o.subject not in stalls), *stalls.values()]
@@ -459,7 +459,7 @@ def _stalls(scope: MoveScope, constraints: MoveConstraints) -> Iterator[Obstacle
         )
         if len(pods) > pdb.max_allowed and not operator:
             yield Obstacle(
-                code="PAWL-W101",
+                code=Code.PDB_NEVER_ALLOWS,
                 about=Subject.of("PodDisruptionBudget", budget),
                 workload=owner,
                 blocks_forever=True,

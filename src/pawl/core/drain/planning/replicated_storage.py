@@ -6,11 +6,11 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
 from pawl.core.drain.planning.obstacles import Obstacle
-from pawl.core.model.findings import Severity, Subject
+from pawl.core.model.findings import Code, Severity, Subject
 from pawl.core.model.kube.storage import StorageItem
 from pawl.core.model.plural import abbreviate
 
-UNHEALTHY = "PAWL-W127"
+UNHEALTHY = Code.STORAGE_UNHEALTHY
 
 
 def last_replicas(storage: Sequence[StorageItem], nodes: Collection[str]) -> list[StorageItem]:
@@ -31,7 +31,7 @@ def deletion_obstacles(
     for system in sorted({i.system for i in affected}):
         items = [i for i in affected if i.system == system]
         yield Obstacle(
-            code="PAWL-W126",
+            code=Code.REPLICAS_ON_MACHINE,
             about=Subject("storage system", system),
             message=f"stores data on {abbreviate(sorted({i.node for i in items}))} "
             f"({abbreviate(sorted({i.name for i in items}))}). These replicas are lost when the "
@@ -41,7 +41,7 @@ def deletion_obstacles(
         )
     for item in last_replicas(storage, deleted):
         yield Obstacle(
-            code="PAWL-W106",
+            code=Code.LOCAL_DATA,
             about=Subject(item.system, item.name),
             message=f"has its only healthy replica on {item.node}. The data is lost when the "
             "machine is deleted.",
@@ -53,7 +53,7 @@ def health_obstacles(storage: Sequence[StorageItem]) -> Iterator[Obstacle]:
     """Yield a warning for each unhealthy object, and a blocker for each unreadable resource."""
     for item in (i for i in storage if i.state):
         yield Obstacle(
-            code=UNHEALTHY,
+            code=Code.STORAGE_UNHEALTHY,
             about=Subject(name=item.subject),
             message=f"could not be read: {item.error}"
             if item.error

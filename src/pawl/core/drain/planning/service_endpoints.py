@@ -10,7 +10,7 @@ from pawl.core.drain.inventory.node_filters import node_mismatch
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.drain.planning.scenario import replacement_node
 from pawl.core.model.facts.markers import LOAD_BALANCER_EXCLUSION
-from pawl.core.model.findings import Severity, Subject
+from pawl.core.model.findings import Code, Severity, Subject
 from pawl.core.model.kube import external_traffic
 from pawl.core.model.kube.facts import Node, Pod, Selector, Service, Workloads
 from pawl.core.model.plural import abbreviate
@@ -83,7 +83,7 @@ def excluded_node_obstacles(
         else:
             continue
         yield Obstacle(
-            code="PAWL-W129",
+            code=Code.ENDPOINTS_LOST,
             subject=f"{service.namespace}/Service/{service.name}",
             about=Subject("Service", service.name, service.namespace),
             workload=ready[0].owner,

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.drain.planning.scope import MoveScope
-from pawl.core.model.findings import Severity, Subject
+from pawl.core.model.findings import Code, Severity, Subject
 from pawl.core.model.kube.facts import AdmissionWebhook, Pod, Selector, Workloads
 
 ADMISSION_SOURCES = (
@@ -76,7 +76,7 @@ def _unavailable(hook: AdmissionWebhook, workload: str, scope: MoveScope) -> Obs
     matches_all = hook.objects.empty and (hook.namespaces.empty or "nodes" in hook.resources)
     in_use = matches_all or any(_selects(hook, p, facts) for p in facts.pods if not p.finished)
     return Obstacle(
-        code="PAWL-W109",
+        code=Code.WEBHOOK_NOT_REDUNDANT,
         about=Subject("webhook", hook.name),
         workload=workload,
         message=f"fails closed and its backend {hook.service} has no ready pod, so the API server "
@@ -98,7 +98,7 @@ def _single_node(hook: AdmissionWebhook, pods: Sequence[Pod], scope: MoveScope) 
     matches = hook.pods and all(_selects(hook, p, scope.facts) for p in pods)
     if matches and not stays and not hook.conditional:
         return Obstacle(
-            code="PAWL-W109",
+            code=Code.WEBHOOK_NOT_REDUNDANT,
             about=Subject("webhook", hook.name),
             workload=pods[0].owner,
             blocks_forever=True,
@@ -109,7 +109,7 @@ def _single_node(hook: AdmissionWebhook, pods: Sequence[Pod], scope: MoveScope) 
             "objectSelector, or set failurePolicy: Ignore for the upgrade.",
         )
     return Obstacle(
-        code="PAWL-W109",
+        code=Code.WEBHOOK_NOT_REDUNDANT,
         about=Subject("webhook", hook.name),
         workload=pods[0].owner,
         message=f"fails closed, and its backend {hook.service} runs only on {pods[0].node}. "

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.facts.add_ons import KUBE_PROXY, attempted_release, release_of
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Finding, Severity, Subject, finding
+from pawl.core.model.findings import Code, Finding, Severity, Subject, finding
 from pawl.core.model.plan import Origin
 from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.model.version import Version
@@ -43,16 +43,16 @@ def _downgrade_warnings(release: Version, state: ClusterState, origin: Origin) -
         return
     if rollback_limits.is_canary_stage(state, minor):
         remedy = "If the old binary fails, restore the etcd snapshot from before the canary."
-        yield finding("C029", "control plane", describe_best_effort(release), remedy, warn=True)
+        yield finding(
+            Code.BEST_EFFORT_ROLLBACK, "control plane", describe_best_effort(release), remedy
+        )
     else:
         yield finding(
-            "C029",
+            Code.BEST_EFFORT_ROLLBACK,
             "control plane",
             f"returns to {minor} with its current data. Kubernetes does not support "
             "downgrades in general, and version emulation is an alpha feature. On real clusters, "
             "pawl has rolled back only 1.31, 1.33 and 1.34.",
-            "If the old version fails, upgrade again.",
-            warn=True,
         )
     if not origin.run:
         yield unknown_history(release)
@@ -62,12 +62,11 @@ def unknown_history(release: Version) -> Finding:
     """Return the warning that pawl has no record of the minor upgrade from `release`."""
     minor = release.minor_line
     return finding(
-        "B009",
+        Code.NO_UPGRADE_RECORD,
         "cluster history",
         f"pawl has no record of the upgrade to {minor + 1}. It cannot confirm that the cluster "
         f"ran {release} before, or that it never ran {minor + 2}.",
         "Check both in your own records, and roll back your other add-ons yourself.",
-        warn=True,
     )
 
 
@@ -77,7 +76,7 @@ def _kept_versions(draft: Draft) -> Iterator[Finding]:
     def kept(subject: Subject | str, running: str, previous: str, why: str) -> Finding:
         message = f"stays at {running} instead of returning to {previous}, because {why}."
         remedy = "Check that this version supports the Kubernetes version after the rollback."
-        return finding("B010", subject, message, remedy, warn=True)
+        return finding(Code.VERSION_KEPT, subject, message, remedy)
 
     final, changes = draft.state, draft.previous.add_ons
     is_whole = not draft.target.only
@@ -113,6 +112,6 @@ def _drain_warnings(draft: Draft) -> Iterator[Finding]:
         for a in (step.action for step in draft.steps)
     )
     for obstacle in draft.moves.obstacles if draft.moves else ():
-        if stops_pods or obstacle.code != "PAWL-W125":
+        if stops_pods or obstacle.code != Code.POD_CAN_RETURN:
             found = obstacle.without_details()
             yield replace(found, severity=Severity.WARNING) if found.is_blocking else found

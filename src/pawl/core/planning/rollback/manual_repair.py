@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterator
 
 from pawl.core.model.facts.cluster import ClusterState, Host
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plan import Target
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Version
@@ -95,10 +95,9 @@ def skipped_workers(excluded: Exclusion, target: Target) -> Iterator[Finding]:
         if any(target.reverts_node(Version.parse(version)) for version in worker.versions):
             node = shlex.quote(worker.node)
             yield finding(
-                "B021",
+                Code.ROLLBACK_SKIPS_WORKER,
                 Subject("node", worker.node),
                 f"{worker.problem}, so it is skipped, and may be newer than the API servers.",
                 f"Run `kubectl cordon {node}` before it returns. Then run `pawl rollback --to "
                 f"{target.kubernetes}` again, and uncordon it.",
-                warn=True,
             )

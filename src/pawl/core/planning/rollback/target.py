@@ -13,6 +13,7 @@ from msgspec import UNSET, Struct
 
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Code
 from pawl.core.model.plan import KEEP, Target
 from pawl.core.model.upgrade_record import Part, PreviousVersions, UpgradeRecord, VersionChange
 from pawl.core.model.version import Minor, Version, release_prefix
@@ -151,8 +152,8 @@ def _require_one_minor(
     )
     if newest > release.minor_line + 1 and not has_run:
         reason = (
-            f"PAWL-P008 The API servers run {newest}, and pawl rolls back only one minor version. "
-            f"Pass --to {newest + -1}."
+            f"{Code.NO_ROLLBACK} The API servers run {newest}, and pawl rolls back only one minor "
+            f"version. Pass --to {newest + -1}."
         )
         raise Refused([reason])
 
@@ -207,8 +208,8 @@ def _require_one_release(
             releases.add(previous)
     if len(releases) > 1 and {v.minor_line for v in releases} == {minor}:
         reason = (
-            f"PAWL-P008 The cluster runs both {min(releases)} and {max(releases)}, so the target "
-            f"{minor} is ambiguous. To preview the return to the older release:\n"
+            f"{Code.NO_ROLLBACK} The cluster runs both {min(releases)} and {max(releases)}, so the "
+            f"target {minor} is ambiguous. To preview the return to the older release:\n"
             f"    pawl rollback {'--etcd' if is_etcd else '--to'} {min(releases)}"
         )
         raise Refused([reason])
@@ -240,7 +241,9 @@ def _resolve(
     for version in (*map(Version.parse, candidates), *newest.values()):
         if version.minor_line == minor:
             return str(version)
-    raise Refused([f"PAWL-P008 No release of {minor} is known. Specify one, such as {minor}.0."])
+    raise Refused(
+        [f"{Code.NO_ROLLBACK} No release of {minor} is known. Specify one, such as {minor}.0."]
+    )
 
 
 def _since(release: Version, history: Sequence[UpgradeRecord]) -> list[UpgradeRecord]:
@@ -317,7 +320,7 @@ def require_no_etcd_upgrade(
     raises_minor = target.minor_line > min(current).minor_line
     if target > max(current) or (raises_minor and not was_downgraded):
         reason = (
-            f"PAWL-P008 etcd runs {min(current)}, so the change to {target} is an upgrade. Run "
-            f"`pawl upgrade --etcd {target}`."
+            f"{Code.NO_ROLLBACK} etcd runs {min(current)}, so the change to {target} is an "
+            f"upgrade. Run `pawl upgrade --etcd {target}`."
         )
         raise Refused([reason])

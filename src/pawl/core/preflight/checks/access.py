@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 from pawl.core.drain.planning.forecast import nodes_to_drain
 from pawl.core.model.facts.cluster import Host
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.preflight.checks.facts import Facts, check
 
-NO_UPGRADE_METHOD = "PAWL-H050"
+NO_UPGRADE_METHOD = Code.NO_UPGRADE_METHOD
 
 
 def _changed_in_place(facts: Facts) -> Iterator[tuple[Host, str, bool]]:
@@ -28,27 +28,25 @@ def _changed_in_place(facts: Facts) -> Iterator[tuple[Host, str, bool]]:
             yield host, component, healthy
 
 
-@check(H050="pawl has no way to change a machine")
+@check()
 def upgrade_method(facts: Facts) -> Iterator[Finding]:
     if names := sorted({host.name for host, _, _ in _changed_in_place(facts) if not host.ssh}):
         yield finding(
-            "H050",
+            Code.NO_UPGRADE_METHOD,
             "pawl.yaml",
             f"has neither SSH access nor a machine group for {counted(len(names), 'machine')}: "
             f"{abbreviate(names)}.",
-            "To replace them, add `groups` (docs/how-to/machine-groups.md). To upgrade them in "
-            "place, run `pawl init --force --ssh-user USER`.",
         )
     if not facts.state.etcd_access and (facts.touches_etcd or facts.target.defragment_etcd):
         yield finding(
-            "H050",
+            Code.NO_UPGRADE_METHOD,
             "etcd",
             "cannot be changed, because pawl.yaml has no `etcd` section.",
             "Add the section, or leave etcd out of the plan.",
         )
 
 
-@check(H051="a component is installed in a way that pawl cannot upgrade")
+@check()
 def managed(facts: Facts) -> Iterator[Finding]:
     """Report healthy components that do not run from the binary or manifest that `layout`
     describes. If that binary exists but another one runs, PAWL-H011 reports it."""
@@ -60,7 +58,7 @@ def managed(facts: Facts) -> Iterator[Finding]:
         is_upgraded = component != "kubelet" or facts.touches_nodes  # A reboot needs no binary.
         if is_upgraded and healthy and host.reachable and not is_found:
             yield finding(
-                "H051",
+                Code.UNKNOWN_INSTALLATION,
                 Subject(component, host=host.name),
                 "is running, but not from the binary or static pod that `layout` describes. pawl "
                 "cannot upgrade a component in place if it runs under `docker run` or a wrapper.",
@@ -71,15 +69,12 @@ def managed(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check(H052="pawl cannot take an etcd snapshot")
+@check()
 def etcd_access(facts: Facts) -> Iterator[Finding]:
     if facts.makes_backup and not facts.state.etcd_access:
         yield finding(
-            "H052",
+            Code.NO_SNAPSHOT,
             "etcd",
             "is not accessible to pawl, so the plan takes no snapshot. Only a backup can undo a "
             "minor version upgrade of the control plane.",
-            "Back up etcd with its own tooling before you approve the finalization, or add "
-            "the `etcd` section to pawl.yaml.",
-            warn=True,
         )

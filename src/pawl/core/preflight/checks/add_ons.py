@@ -7,14 +7,14 @@ from itertools import pairwise
 
 from pawl.core.model.facts.add_ons import attempted_release, release_of
 from pawl.core.model.facts.charts import ChartPreview
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Minor, Version
 from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.rules.add_ons import Schedule, served_minors, unfinished_remedy
 
 
-@check(N011="an add-on's version is unknown", N012="an add-on is not rolled out")
+@check()
 def upgradable(facts: Facts) -> Iterator[Finding]:
     """Report add-ons whose current version is unknown or whose rollout is incomplete."""
     for schedule in facts.add_on_schedules():
@@ -25,20 +25,20 @@ def upgradable(facts: Facts) -> Iterator[Finding]:
             if facts.state.complete:
                 key = "release" if add_on.release else "workload"
                 remedy = f"Correct its `{key}` in pawl.yaml, or remove it from `add_ons`."
-                yield finding("N011", subject, "is not in the cluster.", remedy)
+                yield finding(
+                    Code.ADD_ON_VERSION_UNKNOWN, subject, "is not in the cluster.", remedy
+                )
         elif not release_of(installed):
             yield finding(
-                "N011",
+                Code.ADD_ON_VERSION_UNKNOWN,
                 subject,
                 "has an image tag that is not a version, so pawl could not roll it back.",
-                "Use the running version as the image tag. A digest may follow the tag.",
             )
         elif installed.rolling and not attempted_release(installed):  # PAWL-A013 reports that.
             yield finding(
-                "N012",
+                Code.ADD_ON_NOT_ROLLED_OUT,
                 subject,
                 f"is not rolled out ({installed.rolling.partition(': ')[2]}).",
-                "Wait for the rollout or fix its pods. Otherwise pawl cannot verify the upgrade.",
                 warn=not _pending(schedule, facts),
             )
 
@@ -48,7 +48,7 @@ def _pending(schedule: Schedule, facts: Facts) -> list[str]:
     return schedule.pending(running, "after", Minor.parse(facts.target.kubernetes))
 
 
-@check(A012="an add-on has no supported upgrade path")
+@check()
 def supported_path(facts: Facts) -> Iterator[Finding]:
     """Report the combinations of add-on and Kubernetes versions that the plan creates and that the
     vendor does not list."""
@@ -66,9 +66,7 @@ def supported_path(facts: Facts) -> Iterator[Finding]:
                 and not known.row(Version.parse(found.helm.version))
             ):
                 message = "has no compatibility data, so the plan does not upgrade it."
-                yield finding(
-                    "A012", subject, message, "Set its `version` in pawl.yaml.", warn=True
-                )
+                yield finding(Code.NO_ADD_ON_PATH, subject, message, warn=True)
             continue
         minors = served_minors(facts.state, facts.target)
         gaps = [
@@ -83,7 +81,7 @@ def supported_path(facts: Facts) -> Iterator[Finding]:
                 else "Use the versions that `pawl check inventory` recommends"
             )
             yield finding(
-                "A012",
+                Code.NO_ADD_ON_PATH,
                 subject,
                 f"has no known supported upgrade path. The plan runs {known.name} "
                 f"{abbreviate(gaps)}, which the compatibility data does not list.",
@@ -101,7 +99,7 @@ def _skipped_versions(schedule: Schedule, versions: list[str]) -> Iterator[Findi
     for old, new in pairwise(map(Version.parse, versions)):
         if skipped := rules.skipped(old, new):
             yield finding(
-                "A012",
+                Code.NO_ADD_ON_PATH,
                 Subject("add-on", workload, part=workload),
                 f"would skip {abbreviate([str(minor) for minor in skipped])} in its upgrade from "
                 f"{old} to {new}, and pawl does not know whether the vendor supports that.",
@@ -122,7 +120,7 @@ def _combinations(
         running = [during, *after][-1]
 
 
-@check(A013="an add-on upgrade needs preparation")
+@check()
 def prepared(facts: Facts) -> Iterator[Finding]:
     """Report the parts of an add-on's upgrade or rollback that pawl cannot perform."""
     for schedule in facts.add_on_schedules():
@@ -137,12 +135,12 @@ def prepared(facts: Facts) -> Iterator[Finding]:
             remedy = unfinished_remedy(
                 schedule.config.release, revision, is_pending=helm.is_pending
             )
-            yield finding("A013", subject, message, remedy)
+            yield finding(Code.ADD_ON_UNPREPARED, subject, message, remedy)
         if found is None or not _pending(schedule, facts):
             continue
         if not rules.downgrade:
             message = f"cannot be downgraded ({rules.source}), so a rollback keeps its new version."
-            yield finding("A013", subject, message, "Back up its data before the run.", warn=True)
+            yield finding(Code.ADD_ON_UNPREPARED, subject, message, warn=True)
         for version, preview in schedule.previews.items() if rules.downgrade else ():
             if stored := preview.new_stored_versions:
                 names = abbreviate([f"{crd} ({', '.join(stored[crd])})" for crd in stored])
@@ -150,22 +148,16 @@ def prepared(facts: Facts) -> Iterator[Finding]:
                     f"cannot be downgraded from {version}, so a rollback keeps that version. An "
                     f"earlier chart lacks the new storage version of {names}."
                 )
-                yield finding(
-                    "A013", subject, message, "Back up its data before the run.", warn=True
-                )
+                yield finding(Code.ADD_ON_UNPREPARED, subject, message, warn=True)
         if found.helm and found.helm.pins_image:
             message = (
                 "has its image tag in its Helm values, so a new chart would run the old image."
             )
             remedy = "Remove the tag from the values, and apply them with `helm upgrade`."
-            yield finding("A013", subject, message, remedy)
+            yield finding(Code.ADD_ON_UNPREPARED, subject, message, remedy)
 
 
-@check(
-    A014="a planned Helm upgrade would fail",
-    A015="a new chart no longer has a value of the release",
-    A016="pawl cannot update a chart's CRD",
-)
+@check()
 def rendered_charts(facts: Facts) -> Iterator[Finding]:
     """Report the problems that pawl found when it rendered the planned charts."""
     previews = facts.evidence.charts if facts.evidence else {}
@@ -177,16 +169,21 @@ def rendered_charts(facts: Facts) -> Iterator[Finding]:
                 "Fix the cause, for example by changing the values with `helm upgrade` and the "
                 "current chart. If no values suit both charts, perform this upgrade yourself."
             )
-            yield finding("A014", subject, f"{failure}: {preview.error}.", remedy)
+            yield finding(Code.HELM_WOULD_FAIL, subject, f"{failure}: {preview.error}.", remedy)
         if preview.missing_apis:
             apis = abbreviate(sorted(preview.missing_apis), 5)
             remedy = "Install the missing CRDs, or disable these objects in the release's values."
-            yield finding("A014", subject, f"{failure}: the cluster will not serve {apis}.", remedy)
+            yield finding(
+                Code.HELM_WOULD_FAIL,
+                subject,
+                f"{failure}: the cluster will not serve {apis}.",
+                remedy,
+            )
         if preview.removed_values:
             keys = ", ".join(preview.removed_values)
             message = f"sets values that chart {chart.version} no longer has: {keys}."
             remedy = "Find their replacements in the vendor's upgrade notes."
-            yield finding("A015", subject, message, remedy, warn=True)
+            yield finding(Code.CHART_VALUE_REMOVED, subject, message, remedy)
         yield from _crd_findings(subject, preview)
 
 
@@ -195,15 +192,13 @@ def _crd_findings(subject: Subject, preview: ChartPreview) -> Iterator[Finding]:
     for versions in dict.fromkeys(preview.lost_versions.values()):
         names = [name for name, lost in preview.lost_versions.items() if lost == versions]
         yield finding(
-            "A016",
+            Code.CRD_NOT_UPDATED,
             subject,
             f"may have objects stored as {', '.join(versions)}, which {chart} removes from these "
             f"CRDs: {', '.join(names)}.",
-            "Before you install that chart, migrate the objects as the vendor describes, and "
-            "remove the version from each CRD's `status.storedVersions`.",
         )
     for reason in dict.fromkeys(preview.skipped_crds.values()):
         names = [name for name, why in preview.skipped_crds.items() if why == reason]
         message = f"keeps the cluster's CRD for {abbreviate(names, 5)}, because {reason}."
         remedy = f"Check that {chart} works with it, or update it yourself."
-        yield finding("A016", subject, message, remedy, warn=True)
+        yield finding(Code.CRD_NOT_UPDATED, subject, message, remedy, warn=True)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import Installed
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.rules import graceful_stop
@@ -14,7 +14,7 @@ from pawl.core.rules import graceful_stop
 BY_PLAN = "No action is required: the plan sets it during the first restart"
 
 
-@check(C012="an API server's shutdown delay is missing or insufficient")
+@check()
 def shutdown_delay(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_control_plane or len(facts.state.api_servers) < 2:
         return
@@ -22,15 +22,14 @@ def shutdown_delay(facts: Facts) -> Iterator[Finding]:
         server = facts.state.installed(a.host, "kube-apiserver")
         if problem := _shutdown_problem(server, facts.config.load_balancer, facts.has_ssh(a.host)):
             yield finding(
-                "C012",
+                Code.SHUTDOWN_DELAY,
                 f"API server {a.host}",
                 *problem,
-                warn=True,
                 where=facts.flags_at(a.host, "kube-apiserver"),
             )
 
 
-@check(C028="the load balancer does not check /readyz")
+@check()
 def readiness_check(facts: Facts) -> Iterator[Finding]:
     balancer = facts.config.load_balancer
     restarts = facts.touches_control_plane and len(facts.state.api_servers) > 1
@@ -39,15 +38,11 @@ def readiness_check(facts: Facts) -> Iterator[Finding]:
     known = {"tcp": "checks only the TCP connection", "none": "has no health check"}
     checks = known.get(balancer.health_check, f"checks {balancer.health_check}")
     yield finding(
-        "C028",
+        Code.NO_READYZ_CHECK,
         "load balancer",
         f"{checks}, so it cannot detect an API server's shutdown delay. At each API server "
         f"restart, {graceful_stop.missed_shutdown_impact(balancer)}. Clients that do not retry "
         "will see errors.",
-        "Make it check /readyz over HTTPS. In HAProxy's backend, replace the current check with "
-        "`option httpchk GET /readyz`, give each server `check check-ssl verify none` (or your "
-        "ca-file), and reload. Then set load_balancer.health_check to /readyz in pawl.yaml.",
-        warn=True,
     )
 
 

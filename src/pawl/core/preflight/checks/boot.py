@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator
 from pawl.core.drain.planning.forecast import nodes_to_drain, nodes_to_upgrade
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.facts.startup import BootProblemKind
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.settings.hooks import RebootPolicy
 from pawl.core.model.settings.layout import CONTAINERD, CONTROL_PLANE, WORKER
 from pawl.core.preflight.checks.facts import Facts, check
@@ -35,10 +35,7 @@ _REMEDIES: dict[BootProblemKind, str] = {
 }
 
 
-@check(
-    H060="a host would not return to service after a reboot",
-    H061="pawl cannot determine whether a host needs a reboot",
-)
+@check()
 def stored_state(facts: Facts) -> Iterator[Finding]:
     """Report the boot problems of the hosts that the plan reboots. They are warnings for a host
     that reboots only if a hook makes that necessary."""
@@ -60,12 +57,10 @@ def stored_state(facts: Facts) -> Iterator[Finding]:
 def unknown_reboot_status(host: Host, *, warn: bool = False) -> Finding:
     """Return the finding for a host that does not report whether it needs a reboot."""
     return finding(
-        "H061",
+        Code.REBOOT_UNKNOWN,
         Subject("host", host.name),
         "may need a reboot, but pawl cannot determine that: /run/reboot-required does not exist, "
         "and `needs-restarting -r` is missing, failed or timed out.",
-        "Check that command on the host (package dnf-plugins-core or yum-utils), or plan with "
-        "`--reboot always`.",
         warn=warn,
     )
 
@@ -112,7 +107,7 @@ def _findings(
         restarts = problem.component in restarted
         if problem.runtime in ("", runtime) and (reboots or restarts or may_reboot):
             yield finding(
-                "H060",
+                Code.BOOT_PROBLEM,
                 Subject(name=problem.source, host=host.name),
                 f"{problem.detail}, so the host {'may' if problem.warning else 'would'} not "
                 f"return to service after a {'restart' if restarts else 'reboot'}.",
@@ -121,14 +116,12 @@ def _findings(
             )
 
 
-@check(H062="a host cannot run the watchdog")
+@check()
 def watchdog(facts: Facts) -> Iterator[Finding]:
     for host in (h for h in facts.state.hosts if not h.can_run_watchdog):
         yield finding(
-            "H062",
+            Code.NO_WATCHDOG,
             Subject("host", host.name),
             "cannot run pawl's watchdog, because /etc/systemd/system is not writable. If pawl "
             "dies, a stopped component stays down until the next `pawl run`.",
-            "Make the directory writable, or attend the run.",
-            warn=True,
         )

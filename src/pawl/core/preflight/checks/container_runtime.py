@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.model.version import Minor, Version
 from pawl.core.preflight.checks.facts import Facts, check
@@ -23,11 +23,7 @@ _REMOVED_FEATURES = {
 (pkg/deprecation). The warnings' own dates are unreliable, because removals get postponed."""
 
 
-@check(
-    H040="pawl cannot upgrade a node's container runtime",
-    H041="containerd was installed by another method",
-    H042="the plan downgrades containerd",
-)
+@check()
 def containerd_upgrade(facts: Facts) -> Iterator[Finding]:
     """Report the nodes on which `--containerd` would not have the expected effect."""
     state, target = facts.state, facts.target
@@ -36,21 +32,20 @@ def containerd_upgrade(facts: Facts) -> Iterator[Finding]:
         if reason := skip_reason(node, state):
             message = f"{reason}, so the plan leaves its runtime unchanged."
             remedy = "Upgrade the runtime in an `after_drain` hook, or in the machine image."
-            yield finding("H040", f"node {node.name}", message, remedy, warn=True)
+            yield finding(Code.RUNTIME_SKIPPED, f"node {node.name}", message, remedy)
         if not planned_version(node, state, target):
             continue
         installed = state.installed(node.host or node.name, CONTAINERD)
         subject = f"containerd on {node.name}"
         if uses_packages and not installed.packaged:
             yield finding(
-                "H041",
+                Code.CONTAINERD_METHOD,
                 subject,
                 "is not in /usr/bin, so installing a package would not replace it.",
-                "Remove artifacts.containerd_packages to install the official archive instead.",
             )
         elif installed.packaged and not uses_packages:
             yield finding(
-                "H041",
+                Code.CONTAINERD_METHOD,
                 subject,
                 "is in /usr/bin, so an update of its package would overwrite the new binaries.",
                 "Set artifacts.containerd_packages, or hold the package with `apt-mark hold` or "
@@ -60,10 +55,10 @@ def containerd_upgrade(facts: Facts) -> Iterator[Finding]:
         if Version.parse(installed.version) > Version.parse(target.containerd):
             message = f"is downgraded from {installed.version} to {target.containerd}."
             remedy = "To keep it, pass a newer version or select other nodes with --pool."
-            yield finding("H042", subject, message, remedy, warn=True)
+            yield finding(Code.CONTAINERD_DOWNGRADE, subject, message, remedy)
 
 
-@check(H045="containerd uses a deprecated feature")
+@check()
 def containerd_deprecations(facts: Facts) -> Iterator[Finding]:
     """Report containerd's own deprecation warnings before it moves to a newer minor version."""
     for use in facts.evidence.uses if facts.evidence else ():
@@ -75,7 +70,7 @@ def containerd_deprecations(facts: Facts) -> Iterator[Finding]:
         if used is None and any(old < minor <= new for minor in _REMOVED_FEATURES.values()):
             message = f"may use features that {new} has removed: `ctr deprecations list` failed."
             remedy = "Old releases lack that command. Run the latest 1.6 or 1.7 release first."
-            yield finding("H045", subject, message, remedy, warn=True)
+            yield finding(Code.CONTAINERD_DEPRECATION, subject, message, remedy)
         elif used and old < new:
             features = (
                 f"{name} (unavailable in {new})"
@@ -85,4 +80,4 @@ def containerd_deprecations(facts: Facts) -> Iterator[Finding]:
             )
             message = f"has used deprecated features since it started: {', '.join(features)}."
             remedy = "Run `ctr deprecations list` on the host, and replace them before the upgrade."
-            yield finding("H045", subject, message, remedy, warn=True)
+            yield finding(Code.CONTAINERD_DEPRECATION, subject, message, remedy)

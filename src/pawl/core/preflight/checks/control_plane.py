@@ -10,7 +10,7 @@ from pawl.core.model.endpoints import host_and_port
 from pawl.core.model.facts import flags, stacked
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.flags import parse_bool
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.model.version import Version, minor_of
 from pawl.core.model.version_table import EMULATION_FLOOR
@@ -26,10 +26,7 @@ def _etcd_goes_first(facts: Facts) -> bool:
     return any(m.version and Version.parse(m.version) != target for m in facts.state.members)
 
 
-@check(
-    C001="an API server is not ready",
-    C008="an interrupted step left a control plane component stopped",
-)
+@check()
 def servers_ready(facts: Facts) -> Iterator[Finding]:
     """Report API servers that are not ready.
 
@@ -40,7 +37,7 @@ def servers_ready(facts: Facts) -> Iterator[Finding]:
     for a in facts.state.api_servers:
         if interrupted.is_server_interrupted(a, facts.state):
             yield finding(
-                "C008",
+                Code.COMPONENT_INTERRUPTED,
                 f"API server {a.host}",
                 interrupted.NEEDED
                 if blocks
@@ -51,7 +48,7 @@ def servers_ready(facts: Facts) -> Iterator[Finding]:
         elif not a.ready or a.version is None:
             failing = ", ".join(c.name for c in a.checks if not c.ok)
             yield finding(
-                "C001",
+                Code.API_SERVER_NOT_READY,
                 Subject("API server", a.host),
                 f"is not ready{f' ({failing})' if failing else ''}.",
                 f"Check {facts.state.installed(a.host, 'kube-apiserver').log_hint} on {a.host}, "
@@ -59,11 +56,7 @@ def servers_ready(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check(
-    C002="too few API servers are in the load balancer",
-    C003="there is a single API server",
-    C009="no load balancer is configured",
-)
+@check()
 def balanced(facts: Facts) -> Iterator[Finding]:
     """Report a load balancer with too few API servers to take one out of service.
 
@@ -77,25 +70,19 @@ def balanced(facts: Facts) -> Iterator[Finding]:
     replacing = {g.surges for g in state.groups if g.role == "control-plane"} == {True}
     if len(servers) == 1 and not replacing:
         yield finding(
-            "C003",
+            Code.SINGLE_API_SERVER,
             "control plane",
             "has a single API server, so the API is down until its new machine is ready."
             if facts.replaced_groups("control-plane")
             else "has a single API server, so each restart causes about 25 s of API downtime.",
-            "Announce the downtime. Workloads keep running, but operators and controllers that "
-            "use leader election can restart.",
-            warn=True,
         )
         return
     if not state.balancer:
         if len(servers) > 1 and facts.config.load_balancer is None:
             yield finding(
-                "C009",
+                Code.NO_LOAD_BALANCER,
                 "control plane",
                 f"has {len(servers)} API servers, but no load balancer is configured.",
-                "Set load_balancer in pawl.yaml, so that servers are drained before they stop. Use "
-                "`kind: health` for a load balancer that only polls /readyz.",
-                warn=True,
             )
         return
     serving = [
@@ -106,10 +93,9 @@ def balanced(facts: Facts) -> Iterator[Finding]:
     minimum = facts.config.policy.limits.min_api_servers
     if minimum == len(servers) == len(serving) == 2 and not replacing:
         yield finding(
-            "C002",
+            Code.TOO_FEW_API_SERVERS,
             "load balancer",
             "has two API servers, so one handles all requests while the other restarts.",
-            "Check that one API server can handle the full load, or add a third.",
             warn=True,
         )
         return
@@ -119,7 +105,7 @@ def balanced(facts: Facts) -> Iterator[Finding]:
     drained = [b.host for b in state.balancer if b.admin != "ready" and b.host not in serving]
     if len(serving) < needed:
         yield finding(
-            "C002",
+            Code.TOO_FEW_API_SERVERS,
             "load balancer",
             f"has {len(serving)} API servers in service ({', '.join(serving) or 'none'}), but "
             f"{minimum} must remain while one restarts.",
@@ -130,7 +116,7 @@ def balanced(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check(C004="the cluster already violates the version skew policy")
+@check()
 def skew_now(facts: Facts) -> Iterator[Finding]:
     """Report existing violations of the version skew policy.
 
@@ -140,7 +126,7 @@ def skew_now(facts: Facts) -> Iterator[Finding]:
     resolved = not skew.skew_violations(_upgraded(facts))
     for violation in skew.skew_violations(facts.state, grouped=True):
         yield finding(
-            "C004",
+            Code.VERSION_SKEW,
             "version skew",
             violation,
             "No action is required: this plan resolves the violation."
@@ -183,7 +169,7 @@ def _upgraded(facts: Facts) -> ClusterState:
     return state
 
 
-@check(C005="the two-step upgrade is not available")
+@check()
 def two_step(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_control_plane:
         return
@@ -203,17 +189,16 @@ def two_step(facts: Facts) -> Iterator[Finding]:
     if facts.replaced_groups("control-plane"):  # Its finalization approval precedes the canary.
         remedy = "Upgrade a test cluster with the same template first."
     yield finding(
-        "C005",
+        Code.NO_EMULATION,
         "control plane",
         f"{why}, so each minor upgrade up to {last} starts with a canary API server. Rolling the "
         "canary back to the old binary is best effort. After finalization, a rollback "
         "requires a readiness check.",
         remedy,
-        warn=True,
     )
 
 
-@check(C015="alpha features are enabled during version emulation")
+@check()
 def alpha(facts: Facts) -> Iterator[Finding]:
     """Report alpha APIs and feature gates that would be enabled with `--emulated-version`.
 
@@ -236,17 +221,15 @@ def alpha(facts: Facts) -> Iterator[Finding]:
         enabled += [g for g in gates if "AllAlpha=" in g and parse_bool(g.partition("=")[2])]
         if enabled:
             yield finding(
-                "C015",
+                Code.ALPHA_WITH_EMULATION,
                 f"API server {a.host}",
                 f"enables {', '.join(enabled)}, which Kubernetes does not support together with "
                 "--emulated-version.",
-                "Disable the alpha features until the upgrade is finalized, or accept the risk.",
-                warn=True,
                 where=facts.flags_at(a.host, "kube-apiserver"),
             )
 
 
-@check(C021="the flags of a systemd unit cannot be edited")
+@check()
 def writable(facts: Facts) -> Iterator[Finding]:
     """Report control plane units whose flags pawl cannot edit.
 
@@ -263,24 +246,22 @@ def writable(facts: Facts) -> Iterator[Finding]:
         adds_flag = emulates and component == "kube-apiserver"
         if installed.read_only_flags and (adds_flag or flags.emulated_minor(installed.flags)):
             yield finding(
-                "C021",
+                Code.FLAGS_UNEDITABLE,
                 f"{component} on {host}",
                 "is started by a script or from a file that is not valid UTF-8, so pawl cannot "
                 f"set {flags.EMULATED_VERSION}.",
-                "Make ExecStart run the binary directly and save the file as UTF-8, or use "
-                "--single-step, which changes no flags but has no safe rollback.",
                 where=facts.flags_at(host, component),
             )
 
 
-@check(C007="a controller is unhealthy")
+@check()
 def controllers(facts: Facts) -> Iterator[Finding]:
     for c in facts.state.controllers:
         subject = Subject(c.component, host=c.host)
         installed = facts.state.installed(c.host, c.component)
         if interrupted.is_controller_interrupted(c, facts.state):
             yield finding(
-                "C008",
+                Code.COMPONENT_INTERRUPTED,
                 subject,
                 "was left stopped by an interrupted upgrade step.",
                 interrupted.RESUMED_BY_PLAN,
@@ -290,27 +271,26 @@ def controllers(facts: Facts) -> Iterator[Finding]:
             continue  # H018 reports why the version is unknown.
         elif not c.healthy or c.version is None:
             yield finding(
-                "C007",
+                Code.CONTROLLER_UNHEALTHY,
                 subject,
                 "is not healthy." if not c.healthy else "does not report its version.",
                 f"Check {installed.log_hint} on {c.host}.",
             )
 
 
-@check(C010="a target binary rejects the current configuration")
+@check()
 def complaints(facts: Facts) -> Iterator[Finding]:
     """Report flags that the target version's binary rejected in a trial run."""
     for c in facts.complaints:
         yield finding(
-            "C010",
+            Code.BINARY_REJECTS_CONFIG,
             f"{c.component} on {c.host}",
             f"{c.component} {c.version} rejects the current flags: {c.complaint}",
-            "Correct the file on the host, in a way that the running version also accepts.",
             where=c.where,
         )
 
 
-@check(C011="an API server has only one etcd endpoint")
+@check()
 def endpoints(facts: Facts) -> Iterator[Finding]:
     """Report API servers that use a single etcd member and become unready when it restarts.
 
@@ -329,20 +309,15 @@ def endpoints(facts: Facts) -> Iterator[Finding]:
             and not (local and stacked.is_only_etcd_endpoint(local.host, facts.state))
         ):
             yield finding(
-                "C011",
+                Code.SINGLE_ETCD_ENDPOINT,
                 f"API server {a.host}",
                 f"has only one etcd endpoint ({servers}), so it is unready when that member "
                 "restarts.",
-                "List all members in --etcd-servers.",
-                warn=True,
                 where=facts.flags_at(a.host, "kube-apiserver"),
             )
 
 
-@check(
-    C017="a kubelet connects directly to a single API server",
-    C018="clients connect directly to a single API server",
-)
+@check()
 def direct(facts: Facts) -> Iterator[Finding]:
     """Report clients that bypass the load balancer and so cannot fail over during a restart.
 
@@ -357,27 +332,23 @@ def direct(facts: Facts) -> Iterator[Finding]:
         if server != host.name:
             file = flags.value_of(host.component("kubelet").flags, "--kubeconfig")
             yield finding(
-                "C017",
+                Code.DIRECT_KUBELET,
                 f"kubelet on {host.name}",
                 f"connects directly to the API server on {server}. While that server restarts, no "
                 f"pods can start on {host.name}, and the node may become NotReady.",
-                "Set `server` in its kubeconfig to the load balancer, and restart the kubelet.",
-                warn=True,
                 where=f"{host.name}:{file or '/etc/kubernetes/kubelet.conf'}",
             )
     address = host_and_port(facts.config.api.endpoint)[0]
     if endpoint_host := servers.get(address, facts.config.endpoint_host):
         yield finding(
-            "C018",
+            Code.DIRECT_CLIENTS,
             "api.endpoint",
             f"points directly at the API server on {endpoint_host}, so its clients fail while "
             "that server restarts.",
-            "Put a load balancer in front of the API servers, or announce the downtime.",
-            warn=True,
         )
 
 
-@check(C020="several manifests define the same static pod")
+@check()
 def manifests(facts: Facts) -> Iterator[Finding]:
     """Report duplicate manifests in the kubelet's static pod directory.
 
@@ -390,16 +361,14 @@ def manifests(facts: Facts) -> Iterator[Finding]:
         for pod, files in sorted(host.manifests.items()):
             if len(files) > 1 and (host.component(pod).pod or vip_service in files):
                 yield finding(
-                    "C020",
+                    Code.DUPLICATE_MANIFEST,
                     f"{pod} on {host.name}",
                     f"is defined in {' and '.join(files)}. The kubelet runs one of these "
                     "manifests, and starts another as soon as pawl removes that one.",
-                    "Move the copies out of the directory. The kubelet reads every file in it "
-                    "whose name does not start with a dot.",
                 )
 
 
-@check(C019="static pods use a runtime other than containerd, CRI-O or Docker")
+@check()
 def runtimes(facts: Facts) -> Iterator[Finding]:
     """Report static pods whose images pawl cannot verify against the plan before they start.
 
@@ -415,16 +384,14 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
             and stacked.static_pods_of(node.host, facts.state)
         ):
             yield finding(
-                "C019",
+                Code.RUNTIME_UNSUPPORTED,
                 f"node {node.name}",
                 f"runs its static pods in {node.runtime.replace('://', ' ')}. pawl can inspect "
                 "images only in containerd, CRI-O and Docker, so it could not verify new images.",
-                "Upgrade with `kubeadm upgrade`. You can still use "
-                "`pawl check scan` and `pawl lint`.",
             )
 
 
-@check(C027="servers in haproxy.cfg cannot be replaced safely")
+@check()
 def haproxy_rewrite(facts: Facts) -> Iterator[Finding]:
     """Check that pawl can add API servers to the load balancer and remove them, if the plan
     replaces control plane machines."""
@@ -432,16 +399,14 @@ def haproxy_rewrite(facts: Facts) -> Iterator[Finding]:
     problem = next((m.rewrite_blocker for m in facts.state.balancer if m.rewrite_blocker), None)
     if problem and facts.changes_api_backends:
         yield finding(
-            "C027",
+            Code.HAPROXY_UNEDITABLE,
             "load balancer",
             f"cannot be updated with the new control plane machines: {problem}.",
-            "Give all servers of the backend the same options, outside any .if block, and remove "
-            "per-server options such as id and addr.",
             where=f"{balancer.host}:{balancer.config}" if balancer else "",
         )
 
 
-@check(C014="kubectl on a host is outside the supported version skew")
+@check()
 def kubectl(facts: Facts) -> Iterator[Finding]:
     """Report kubectl binaries that are more than one minor version older or newer than the target,
     which the version skew policy does not support."""
@@ -452,9 +417,8 @@ def kubectl(facts: Facts) -> Iterator[Finding]:
         minor = minor_of(host.component("kubectl").selected_version)
         if minor is not None and abs(target - minor) > 1:
             yield finding(
-                "C014",
+                Code.KUBECTL_SKEW,
                 f"kubectl on {host.name}",
                 f"is {minor}, more than one minor version away from {target}.",
                 f"Install kubectl {target}.",
-                warn=True,
             )

@@ -10,7 +10,7 @@ from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.facts.cluster import EtcdMember, Installed
 from pawl.core.model.facts.etcd_settings import Setting, Source
 from pawl.core.model.facts.flags import parse_bool
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.integers import parse_int
 from pawl.core.model.version import Version, minor_of
 from pawl.core.preflight.checks.facts import Facts, check
@@ -31,11 +31,7 @@ def _subject(member: EtcdMember) -> Subject:
     return Subject("etcd member", member.name)
 
 
-@check(
-    E001="an etcd member is down",
-    E002="an etcd member's version is unknown",
-    E019="an interrupted step left an etcd member stopped",
-)
+@check()
 def members_up(facts: Facts) -> Iterator[Finding]:
     """Report unhealthy etcd members. Every plan requires all members to be healthy, because every
     step writes to etcd."""
@@ -44,15 +40,14 @@ def members_up(facts: Facts) -> Iterator[Finding]:
             continue
         if interrupted.is_member_interrupted(m, facts.state, facts.target):
             yield finding(
-                "E019",
+                Code.ETCD_INTERRUPTED,
                 _subject(m),
                 "was left stopped by an interrupted upgrade step.",
                 interrupted.RESUMED_BY_PLAN,
-                warn=True,
             )
         elif not m.healthy and m.version is None and facts.state.installed(m.host, "etcd").up:
             yield finding(
-                "E001",
+                Code.ETCD_MEMBER_DOWN,
                 _subject(m),
                 "is running, but does not respond to a linearizable read.",
                 f"Check the route to {m.client_url} (see `ssh.forward`), and "
@@ -60,7 +55,7 @@ def members_up(facts: Facts) -> Iterator[Finding]:
             )
         elif not m.healthy:
             yield finding(
-                "E001",
+                Code.ETCD_MEMBER_DOWN,
                 _subject(m),
                 "does not respond to a linearizable read.",
                 f"Check {facts.state.installed(m.host, 'etcd').log_hint} on {m.host}, and repair "
@@ -68,14 +63,14 @@ def members_up(facts: Facts) -> Iterator[Finding]:
             )
         elif m.version is None:
             yield finding(
-                "E002",
+                Code.ETCD_VERSION_UNKNOWN,
                 _subject(m),
                 "is healthy, but its version could not be read.",
                 f"Check that {m.client_url} accepts the configured client certificate.",
             )
 
 
-@check(E003="an etcd alarm is active", E004="an etcd member is a learner")
+@check()
 def clean(facts: Facts) -> Iterator[Finding]:
     """Report active etcd alarms and learner members.
 
@@ -90,18 +85,12 @@ def clean(facts: Facts) -> Iterator[Finding]:
                 else "Compare the members with `etcdctl endpoint hashkv`, and rebuild the one that "
                 "differs."
             )
-            yield finding("E003", _subject(m), f"has an active {alarm} alarm.", remedy)
+            yield finding(Code.ETCD_ALARM, _subject(m), f"has an active {alarm} alarm.", remedy)
         if m.learner:
-            yield finding(
-                "E004",
-                _subject(m),
-                "is a learner.",
-                "Promote it, or remove it with `etcdctl member remove`; learners block the next "
-                "membership change.",
-            )
+            yield finding(Code.ETCD_LEARNER, _subject(m), "is a learner.")
 
 
-@check(E005="etcd members disagree about the leader", E015="etcd members are in different clusters")
+@check()
 def agreed(facts: Facts) -> Iterator[Finding]:
     voters = [m for m in facts.state.voters if m.healthy]
     if not voters:
@@ -110,23 +99,21 @@ def agreed(facts: Facts) -> Iterator[Finding]:
     terms = {m.term for m in voters if m.term}
     if len(leaders) != 1 or len(terms) > 1:
         yield finding(
-            "E005",
+            Code.ETCD_NO_LEADER,
             "etcd",
             f"has no single agreed leader (leader {', '.join(leaders) or 'none'}, terms "
             f"{sorted(terms)}).",
-            "An election is in progress or the network is partitioned. Wait, then try again.",
         )
     clusters = sorted({m.cluster_id for m in voters if m.cluster_id})
     if len(clusters) > 1:
         yield finding(
-            "E015",
+            Code.ETCD_CLUSTER_MISMATCH,
             "etcd",
             f"members report different cluster IDs: {', '.join(clusters)}.",
-            "Correct pawl.yaml, which lists endpoints of different etcd clusters.",
         )
 
 
-@check(E006="an etcd member lags behind")
+@check()
 def caught_up(facts: Facts) -> Iterator[Finding]:
     """Report etcd members that lag behind the leader (etcd#6019).
 
@@ -137,14 +124,13 @@ def caught_up(facts: Facts) -> Iterator[Finding]:
     for m in facts.state.voters:
         if m.healthy and latest_index - m.applied_index > limit:
             yield finding(
-                "E006",
+                Code.ETCD_LAG,
                 _subject(m),
                 f"is {latest_index - m.applied_index} entries behind the leader (limit {limit}).",
-                "Wait until the member has caught up. If it does not, check its disk.",
             )
 
 
-@check(E007="an etcd database is near its quota")
+@check()
 def quota(facts: Facts) -> Iterator[Finding]:
     ratio = MAX_QUOTA_RATIO
     for m in facts.state.members:
@@ -154,7 +140,7 @@ def quota(facts: Facts) -> Iterator[Finding]:
         expected = m.db_in_use if facts.target.defragment_etcd else m.db_size
         if settings.error is None and expected > ratio * limit > 0:
             yield finding(
-                "E007",
+                Code.ETCD_QUOTA,
                 _subject(m),
                 f"uses {m.db_size / 1e6:.0f} MB of {limit / 1e6:.0f} MB "
                 f"(limit {ratio:.0%}); {m.db_in_use / 1e6:.0f} MB are in use.",
@@ -165,45 +151,35 @@ def quota(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check(
-    E008="etcd has two members",
-    E009="etcd has a single member",
-    E018="etcd has an even number of members",
-)
+@check()
 def size(facts: Facts) -> Iterator[Finding]:
     voters = len(facts.state.voters)
     static = any(facts.state.installed(m.host, "etcd").pod for m in facts.state.voters)
     if voters == 2 and (facts.touches_etcd or (static and facts.drains_nodes)):
         yield finding(
-            "E008",
+            Code.ETCD_TWO_MEMBERS,
             "etcd",
             "has two members and needs both for quorum. The Kubernetes API is down while either "
             "member restarts; workloads keep running.",
-            "Announce the downtime, or add a third member first to avoid it.",
-            warn=True,
         )
     elif not facts.touches_etcd:
         return
     elif voters == 1:
         yield finding(
-            "E009",
+            Code.ETCD_SINGLE_MEMBER,
             "etcd",
             "has a single member, so each restart causes about 25 s of API downtime.",
-            "Announce the downtime. pawl takes and verifies a snapshot first.",
-            warn=True,
         )
     elif voters and voters % 2 == 0:
         yield finding(
-            "E018",
+            Code.ETCD_EVEN_MEMBERS,
             "etcd",
             f"has {voters} members, which tolerate no more failures than {voters - 1} members "
             f"(quorum {quorum.size(voters)}).",
-            "Add or remove a member when convenient.",
-            warn=True,
         )
 
 
-@check(E023="an etcd upgrade is incomplete")
+@check()
 def mixed(facts: Facts) -> Iterator[Finding]:
     """Report etcd members that run different minor versions if the plan does not upgrade etcd.
 
@@ -213,19 +189,14 @@ def mixed(facts: Facts) -> Iterator[Finding]:
     if len(minors) > 1 and not facts.touches_etcd:
         newest = max(v for e in facts.state.members if (v := _version(e)))
         yield finding(
-            "E023",
+            Code.ETCD_MIXED_VERSIONS,
             "etcd",
             f"members run {minors[0]} and {minors[-1]}, and this plan does not upgrade them.",
             f"To upgrade all members to the same release, pass `--etcd {newest}`.",
-            warn=True,
         )
 
 
-@check(
-    E010="the running etcd release has a known bug",
-    E011="the target etcd release has a known bug",
-    E020="etcd members are more than one minor version apart",
-)
+@check()
 def releases(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_etcd:
         return
@@ -239,7 +210,7 @@ def releases(facts: Facts) -> Iterator[Finding]:
     for row in known_problems("etcd", target):
         if row.never_target:
             yield finding(
-                "E011",
+                Code.ETCD_TARGET_BUG,
                 f"etcd {target}",
                 f"{row.fault} ({row.source}).",
                 f"Use etcd {fixed_release('etcd', target)} or a later patch release.",
@@ -249,26 +220,17 @@ def releases(facts: Facts) -> Iterator[Finding]:
         for row in known_problems("etcd", version):
             if row.as_source and version.minor_line <= target.minor_line and version != target:
                 yield finding(
-                    "E010",
+                    Code.ETCD_RUNNING_BUG,
                     f"etcd {version}",
                     f"{row.fault} ({row.source}).",
                     f"{row.as_source[0].upper()}{row.as_source[1:]}.",
-                    warn=True,
                 )
     minors = {v.minor_line for v in running.values()}
     if minors and max(minors) - min(minors) > 1:
-        yield finding(
-            "E020",
-            "etcd",
-            f"members run {min(minors)} to {max(minors)}.",
-            "Upgrade the oldest members manually. etcd supports a skew of only one minor version.",
-        )
+        yield finding(Code.ETCD_SKEW, "etcd", f"members run {min(minors)} to {max(minors)}.")
 
 
-@check(
-    E012="the target etcd release rejects a flag in use",
-    E022="the target etcd release ignores a setting in use",
-)
+@check()
 def dropped(facts: Facts) -> Iterator[Finding]:
     """Report etcd flags that the target release has removed, and name their replacements."""
     if not facts.touches_etcd:
@@ -281,7 +243,7 @@ def dropped(facts: Facts) -> Iterator[Finding]:
             if not (host.group or installed.read_only_flags) and flag not in migrated:
                 (replacement,) = etcd_flags.for_version(facts.target.etcd, (flag,))
                 yield finding(
-                    "E012",
+                    Code.ETCD_FLAG_REJECTED,
                     f"etcd on {host.name}",
                     f"{flags.name_of(flag)} was removed in etcd {row.since}.",
                     f"No action is required: the upgrade replaces it with {replacement}. If "
@@ -318,11 +280,10 @@ def _refused(
         if parse_bool(setting.value) is False or (current and current >= row.since):
             return
         yield finding(
-            "E022",
+            Code.ETCD_SETTING_IGNORED,
             f"etcd on {host}",
             f"{name}, set by {origin}, has no effect on etcd {row.since} and later.",
             f"{remedy[0].upper()}{remedy[1:]}, if you need this behavior.",
-            warn=True,
             where=f"{host}:{setting.where}",
         )
         return
@@ -333,7 +294,7 @@ def _refused(
     )
     remedy = f"{first}{remedy}, in {setting.where}."
     yield finding(
-        "E012",
+        Code.ETCD_FLAG_REJECTED,
         f"etcd on {host}",
         f"{name} stops etcd {row.since} and later from starting.",
         f"{remedy[0].upper()}{remedy[1:]}",
@@ -345,11 +306,7 @@ def _restarts_with_kubelet(facts: Facts, installed: Installed) -> bool:
     return installed.pod and facts.drains_nodes
 
 
-@check(
-    E028="an etcd setting is given both as a flag and as a variable",
-    E029="an etcd configuration file cannot be read",
-    E030="an etcd static pod does not store its data on the host",
-)
+@check()
 def setting_sources(facts: Facts) -> Iterator[Finding]:
     """Report etcd members whose settings are unreadable, or conflict now or after the upgrade.
 
@@ -361,19 +318,17 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
         restarts = facts.touches_etcd or _restarts_with_kubelet(facts, installed)
         if settings.error is not None:
             yield finding(
-                "E029",
+                Code.ETCD_CONFIG_UNREAD,
                 f"etcd on {host.name}",
                 f"uses --config-file, but {settings.error}. Its data directory is unknown.",
-                "Restore the configuration file, or correct --config-file.",
                 warn=not restarts,
             )
         elif installed.pod and installed.settings and settings.given and not settings.snap_dir:
             yield finding(
-                "E030",
+                Code.ETCD_DATA_IN_POD,
                 f"etcd on {host.name}",
                 "has its data directory outside any hostPath volume. Recreating the pod would "
                 "delete the member's data.",
-                "Mount a hostPath volume at --data-dir, and copy the data there.",
                 warn=not restarts,
                 where=facts.flags_at(host.name, "etcd"),
             )
@@ -385,17 +340,16 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
             settings = replace(settings, given=(*written, *installed.fixed_settings))
         if names := sorted({s.name for s in settings.conflicts}):
             yield finding(
-                "E028",
+                Code.ETCD_SETTING_CONFLICT,
                 f"etcd on {host.name}",
                 f"would get {', '.join(names)} both as a flag and as an ETCD_* variable at its "
                 "next start. etcd exits when a setting is given both ways.",
-                "Define each of these settings in one place only.",
                 warn=not restarts,
                 where=f"{host.name}:{settings.conflicts[0].where}",
             )
 
 
-@check(E031="an etcd member's configured data directory has no data")
+@check()
 def data_directory(facts: Facts) -> Iterator[Finding]:
     """Report running etcd members whose data directory setting was changed after they started."""
     in_place = facts.touches_etcd
@@ -406,16 +360,15 @@ def data_directory(facts: Facts) -> Iterator[Finding]:
         )
         if member and member.healthy and directory and host.etcd_data == "":
             yield finding(
-                "E031",
+                Code.ETCD_DATA_MISSING,
                 f"etcd on {host.name}",
                 f"is running, but {directory} does not exist. After a restart the member would "
                 "not find its data.",
-                "Set its data directory to the one that the running process uses.",
                 warn=not in_place and not _restarts_with_kubelet(facts, host.component("etcd")),
             )
 
 
-@check(E024="an etcd member that lost its data would bootstrap an empty cluster")
+@check()
 def initial_cluster(facts: Facts) -> Iterator[Finding]:
     """Report etcd members whose `--initial-cluster` lists no other member.
 
@@ -430,19 +383,16 @@ def initial_cluster(facts: Facts) -> Iterator[Finding]:
             o.name for o in others
         ):
             yield finding(
-                "E024",
+                Code.ETCD_INITIAL_CLUSTER,
                 _subject(m),
                 "lists no other member in --initial-cluster. If it lost its data, it would "
                 "bootstrap an empty cluster and report healthy, and the local API server would "
                 "serve that cluster.",
-                "Preserve its data disk. pawl lists all members the next time it upgrades this "
-                "member or, for a static pod, its node.",
-                warn=True,
                 where=facts.flags_at(m.host, "etcd"),
             )
 
 
-@check(E013="an etcd downgrade is in progress")
+@check()
 def downgrade(facts: Facts) -> Iterator[Finding]:
     """Report an active etcd downgrade that the plan neither completes nor cancels.
 
@@ -457,7 +407,7 @@ def downgrade(facts: Facts) -> Iterator[Finding]:
         if minor is None or target >= minor:
             return  # the plan completes it, or cancels it first
     yield finding(
-        "E013",
+        Code.ETCD_DOWNGRADING,
         "etcd",
         f"a downgrade to {targets[0]} is enabled.",
         f"Complete it (`pawl plan --only etcd --etcd {minor}`), or cancel it "
@@ -465,24 +415,18 @@ def downgrade(facts: Facts) -> Iterator[Finding]:
     )
 
 
-@check(E014="no directory is configured for etcd backups")
+@check()
 def backup(facts: Facts) -> Iterator[Finding]:
     if facts.makes_backup and facts.state.etcd_access and not facts.config.backup.directory:
-        yield finding(
-            "E014",
-            "pawl.yaml",
-            "has no directory for etcd snapshots.",
-            "Set backup.directory to a location that is not on an etcd host.",
-        )
+        yield finding(Code.NO_BACKUP_DIRECTORY, "pawl.yaml", "has no directory for etcd snapshots.")
 
 
-@check(E016="an etcd member runs on an unknown host")
+@check()
 def known_hosts(facts: Facts) -> Iterator[Finding]:
     for m in facts.state.members:
         if facts.state.host(m.host) is None:
             yield finding(
-                "E016",
+                Code.ETCD_HOST_UNKNOWN,
                 _subject(m),
                 f"({m.client_url}) does not match any host in pawl.yaml.",
-                "Add the host with the role etcd, or remove the member.",
             )

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState, Installed
 from pawl.core.model.facts.etcd_flags import DOWNGRADE_FLAG, needs_downgrade_flag
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.version import Minor, minor_of
 from pawl.core.preflight.checks.facts import Facts, check
 
-USER_AUTHENTICATION = "PAWL-E041"
+USER_AUTHENTICATION = Code.ETCD_AUTHENTICATION
 _V2_STORE_REMOVED = Minor(3, 6)
 """The first etcd that exits if the v2 store has user data (etcd-io/etcd#20351)."""
 
@@ -24,16 +24,13 @@ def drops_v2_store(etcd: Installed, version: str) -> bool:
 
 def v2_data_finding(host: str) -> Finding:
     return finding(
-        "E040",
+        Code.ETCD_V2_DATA,
         Subject("etcd", host=host),
         "has user data in its v2 store, so etcd 3.6 would not start.",
-        "Delete the v2 keys, users and roles with `ETCDCTL_API=2 etcdctl` (this needs "
-        "--enable-v2), and wait for each member's next Raft snapshot (--snapshot-count). To "
-        "postpone the etcd upgrade, plan with `--etcd keep`.",
     )
 
 
-@check(E040="etcd's v2 store contains user data")
+@check()
 def v2_store(facts: Facts) -> Iterator[Finding]:
     for host in (h for h in facts.state.hosts if h.has_v2_data and facts.touches_etcd):
         etcd = host.component("etcd")
@@ -41,22 +38,19 @@ def v2_store(facts: Facts) -> Iterator[Finding]:
             yield v2_data_finding(host.name)
 
 
-@check(E041="etcd's user authentication is enabled")
+@check()
 def authentication(facts: Facts) -> Iterator[Finding]:
     """Report `etcdctl auth enable`. etcd's JSON gateway does not accept a certificate as a user,
     and etcd supports no rolling upgrade from 3.4 with authentication (its 3.5 upgrade guide)."""
     if any(unread.cause == "etcd-auth" for unread in facts.state.unread):
         yield finding(
-            "E041",
+            Code.ETCD_AUTHENTICATION,
             "etcd",
             "has user authentication enabled, so pawl cannot check its health or take a snapshot.",
-            "Run `etcdctl auth disable` before the upgrade and `etcdctl auth enable` after it. "
-            "Users and roles are kept, but in between every client that passes etcd's TLS checks "
-            "has full access. Before a downgrade to 3.4, also delete all users.",
         )
 
 
-@check(E042="etcd 3.4 needs a flag to read the data of 3.5")
+@check()
 def downgrade_flag(facts: Facts) -> Iterator[Finding]:
     if facts.touches_etcd:
         yield from downgrade_flag_warnings(facts.state, facts.target.etcd)
@@ -69,7 +63,7 @@ def downgrade_flag_warnings(state: ClusterState, target: str) -> Iterator[Findin
     groups = (machines.group_of(state, m.host) for m in newer)
     for name in sorted({group.name if group else "" for group in groups}):
         yield finding(
-            "E042",
+            Code.ETCD_DOWNGRADE_FLAG,
             f"group {name}" if name else "etcd",
             f"needs {DOWNGRADE_FLAG} to run etcd {target} on the data of 3.5.",
             "Before the run, make the template pass this flag to etcd 3.4. etcd 3.5 rejects it, "
@@ -77,5 +71,4 @@ def downgrade_flag_warnings(state: ClusterState, target: str) -> Iterator[Findin
             if name
             else "pawl adds the flag, and removes it in the next upgrade to 3.5. If another tool "
             "manages etcd's settings, make the same change there.",
-            warn=True,
         )

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from msgspec.structs import replace
-
-from pawl.core.model.findings import Finding, Severity, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.version import Minor, Version
 from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.release_data.known_problems import known_problems
@@ -14,10 +12,7 @@ from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.rules.default_etcd import DEFAULT, MINIMUM, is_managed, pinned_version, required
 
 
-@check(
-    E033="the plan upgrades etcd by default",
-    E034="kubeadm-config pins another etcd version",
-)
+@check()
 def kubeadm_etcd(facts: Facts) -> Iterator[Finding]:
     """Explain why pawl chose the target etcd version, if the operator did not specify one, and warn
     if `imageTag` in kubeadm-config differs from that version."""
@@ -32,27 +27,21 @@ def kubeadm_etcd(facts: Facts) -> Iterator[Finding]:
             "etcd.local.imageTag in kubeadm-config is" if pinned else f"kubeadm {minor} installs"
         )
         bugs = ", a release with known bugs" if known_problems("etcd", default) else ""
-        explanation = finding(
-            "E033",
+        yield finding(
+            Code.ETCD_DEFAULT_UPGRADE,
             "etcd",
             f"is upgraded to {target}, because {origin} {default}{bugs}.",
-            "To leave etcd unchanged, pass `--etcd keep`. To choose another release, pass it "
-            "with `--etcd`.",
         )
-        yield replace(explanation, severity=Severity.INFO)
     if pinned and pinned != target:
         yield finding(
-            "E034",
+            Code.ETCD_PINNED,
             "ConfigMap kube-system/kubeadm-config",
             f"sets etcd.local.imageTag to {pinned}, but this plan installs etcd {target}. A "
             f"control plane that joins later would run {pinned}.",
-            "After the run, update or remove the setting with "
-            "`kubectl -n kube-system edit configmap kubeadm-config`.",
-            warn=True,
         )
 
 
-@check(E025="etcd stays on an outdated release")
+@check()
 def outdated_etcd(facts: Facts) -> Iterator[Finding]:
     """Report a single warning if the etcd version after the upgrade is older than the target
     version of kubeadm expects, or has a known bug.
@@ -87,9 +76,8 @@ def outdated_etcd(facts: Facts) -> Iterator[Finding]:
         )
         release = max(needed, latest.get(needed.minor_line, needed))
         yield finding(
-            "E025",
+            Code.ETCD_OUTDATED,
             "etcd",
             f"runs {final} after this plan. {' '.join(problems)}",
             f"To upgrade etcd too, pass `--etcd {release}`.",
-            warn=True,
         )

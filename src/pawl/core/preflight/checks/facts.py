@@ -1,8 +1,7 @@
 """The input of preflight checks, and the registry of checks.
 
-A check is a pure function from facts to findings. Its decorator declares the codes that it can
-report, and a test compares them with docs/reference/findings.md. All checks always run, so that a
-refused plan lists every problem at once.
+A check is a pure function from facts to findings. All checks always run, so that a refused
+plan lists every problem at once.
 """
 
 from __future__ import annotations
@@ -148,28 +147,14 @@ class Facts:
 Check = Callable[[Facts], Iterable[Finding]]
 
 
-@dataclass
-class Registry:
-    """All checks in declaration order, and the title of every finding code that they report."""
-
-    checks: list[Check] = field(default_factory=list)
-    codes: dict[str, str] = field(default_factory=dict)
-
-    def check(self, **codes: str) -> Callable[[Check], Check]:
-        """Return a decorator that registers a preflight check with the codes and titles of its
-        findings, as in `@check(E001="a member is down")`."""
-
-        def register(function: Check) -> Check:
-            for code, title in codes.items():
-                name = f"PAWL-{code}"
-                if name in self.codes:
-                    raise ValueError(f"finding code {name} is declared twice")
-                self.codes[name] = title
-            self.checks.append(function)
-            return function
-
-        return register
+CHECKS: list[Check] = []
 
 
-REGISTRY = Registry()
-check = REGISTRY.check
+def check() -> Callable[[Check], Check]:
+    """Return a decorator that registers a preflight check."""
+
+    def register(function: Check) -> Check:
+        CHECKS.append(function)
+        return function
+
+    return register

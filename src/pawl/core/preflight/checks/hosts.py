@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from pawl.core.model.binaries import HostComponent, approved_checksums, installed_checksums
 from pawl.core.model.facts import epochs
 from pawl.core.model.facts.cluster import ClusterState, Host
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import CONTAINERD
@@ -20,21 +20,18 @@ FREE_DISK_PER_ETCD_DATABASE = 3.0
 """Free disk space that an etcd member needs for snapshots, as a multiple of its database size."""
 
 
-@check(H001="part of the cluster state could not be read")
+@check()
 def complete(facts: Facts) -> Iterator[Finding]:
     """Report data sources that could not be read, because a plan needs the complete state."""
     for u in interrupted.unexplained(facts.state, facts.target):
         if u.cause == "etcd-auth":
             continue  # E041 reports it
         yield finding(
-            "H001",
-            Subject(*u.source.rsplit(" ", 1)),
-            f"could not be read: {u.why}",
-            "Fix the cause, and check that `pawl status` reports no errors.",
+            Code.STATE_UNREAD, Subject(*u.source.rsplit(" ", 1)), f"could not be read: {u.why}"
         )
 
 
-@check(H002="a host cannot be reached")
+@check()
 def reachable(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:
         if not host.ssh_failed:
@@ -49,14 +46,13 @@ def reachable(facts: Facts) -> Iterator[Finding]:
         if "inspection" in causes:
             continue  # SSH works, and H001 reports the actual cause
         yield finding(
-            "H002",
+            Code.HOST_UNREACHABLE,
             Subject("host", host.name),
             f"does not respond over SSH at {host.address}.",
-            "Check that the host is up, and check the SSH user, key and known_hosts in pawl.yaml.",
         )
 
 
-@check(H004="a disk is too full")
+@check()
 def disks(facts: Facts) -> Iterator[Finding]:
     """Report disks with too little space for the new binaries, or for copies of etcd's database."""
     return _full_disks(facts, 1.0)
@@ -76,11 +72,9 @@ def _full_disks(facts: Facts, fraction: float) -> Iterator[Finding]:
                 need = max(need, int(fraction * FREE_DISK_PER_ETCD_DATABASE * m.db_size))
             if free < need:
                 yield finding(
-                    "H004",
+                    Code.DISK_FULL,
                     f"disk {path} on {host.name}",
                     f"has {free / 1e9:.1f} GB free; {need / 1e9:.1f} GB are needed.",
-                    "Free up space by deleting old versions under layout.root, logs, or unused "
-                    "images.",
                 )
 
 
@@ -95,7 +89,7 @@ def disk_blockers(
     return tuple(_full_disks(facts, 0.5))
 
 
-@check(H005="a host's clock is out of sync", H006="a host's clock could not be read")
+@check()
 def clocks(facts: Facts) -> Iterator[Finding]:
     """Report hosts with clock skew, which affects the expiry of Leases and certificates."""
     limit = facts.config.policy.limits.clock_offset
@@ -103,37 +97,28 @@ def clocks(facts: Facts) -> Iterator[Finding]:
         if not host.reachable:
             continue
         if host.clock_offset is None:
-            yield finding(
-                "H006",
-                f"host {host.name}",
-                "did not report its time.",
-                "Run the check again. Leases depend on accurate clocks.",
-                warn=True,
-            )
+            yield finding(Code.CLOCK_UNREAD, f"host {host.name}", "did not report its time.")
         elif abs(host.clock_offset) > limit:
             yield finding(
-                "H005",
+                Code.CLOCK_OFFSET,
                 f"host {host.name}",
                 f"has a clock offset of {host.clock_offset:+.1f} s (limit {limit:.1f} s).",
-                "Set up time synchronization (chrony or systemd-timesyncd) first.",
             )
 
 
-@check(H015="a host has a pending reboot")
+@check()
 def reboots(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:
         if host.awaits_reboot and (facts.target.reboot or facts.config.policy.reboot) == "never":
             yield finding(
-                "H015",
+                Code.REBOOT_PENDING,
                 f"host {host.name}",
                 "has a pending reboot. A tool such as kured or unattended-upgrades may reboot it "
                 "while pawl is upgrading another host.",
-                "Add `--reboot if-required`, or suspend automatic reboots during the run.",
-                warn=True,
             )
 
 
-@check(H007="a component would restart with a different version")
+@check()
 def selected_versions(facts: Facts) -> Iterator[Finding]:
     """Report components whose installed version differs from the running version."""
     state = facts.state
@@ -147,16 +132,13 @@ def selected_versions(facts: Facts) -> Iterator[Finding]:
         chosen = state.installed(name, component).selected_version
         if chosen and chosen != version:
             yield finding(
-                "H007",
+                Code.OTHER_VERSION_SELECTED,
                 f"{component} on {name}",
                 f"runs {version}, but would start as {chosen}.",
-                "The version was changed without a restart, or a step was interrupted. The plan "
-                "moves the component to the target version.",
-                warn=True,
             )
 
 
-@check(H010="a host has an invalid fencing epoch")
+@check()
 def fences(facts: Facts) -> Iterator[Finding]:
     """Report hosts whose stored fencing epoch is implausibly high, which makes them reject commands
     from every pawl process."""
@@ -165,16 +147,15 @@ def fences(facts: Facts) -> Iterator[Finding]:
     for host in reached:
         if epochs.is_implausible(host.epoch, highest):
             yield finding(
-                "H010",
+                Code.EPOCH_INVALID,
                 f"host {host.name}",
                 f"has the fencing epoch {host.epoch}, but the other hosts have at most {highest}.",
                 "If no other pawl process is working on this cluster, run "
                 f"`rm {facts.config.layout.epoch_file}` on the host.",
-                warn=True,
             )
 
 
-@check(H011="a running binary is no longer on disk", H012="a running binary is a different build")
+@check()
 def running_binaries(facts: Facts) -> Iterator[Finding]:
     """Report running binaries whose checksum differs from the file on disk or from the release.
 
@@ -190,27 +171,22 @@ def running_binaries(facts: Facts) -> Iterator[Finding]:
             subject = f"{component} on {host.name}"
             if installed_checksums(facts.binaries, install):
                 yield finding(
-                    "H012",
+                    Code.OTHER_BUILD,
                     subject,
                     f"reports version {version}, but its SHA-256 is {running[:12]}…, while the "
                     f"release that this plan installs has {expected[:12]}…",
-                    "Find out where this build came from. The plan does not replace it.",
-                    warn=True,
                 )
             else:
                 yield finding(
-                    "H011",
+                    Code.BINARY_NOT_ON_DISK,
                     subject,
                     f"runs a binary (SHA-256 {running[:12]}…) that differs from the {version} "
                     f"binary on disk ({expected[:12] or 'none'}), so pawl could not roll back to "
                     "it.",
-                    "Restore the running binary (copy it from /proc/PID/exe), or restart the "
-                    "component with the file on disk. The systemd unit must start the binary "
-                    "directly or `exec` it.",
                 )
 
 
-@check(H009="a component has failed")
+@check()
 def failed(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:
         for component in host.installed:
@@ -218,7 +194,7 @@ def failed(facts: Facts) -> Iterator[Finding]:
             is_needed = component.selected_version and component.component != CONTAINERD
             if is_needed and component.state == "failed":
                 yield finding(
-                    "H009",
+                    Code.COMPONENT_FAILED,
                     Subject(component.component, host=host.name),
                     "has failed.",
                     f"Check {component.log_hint} on the host, and start the component.",

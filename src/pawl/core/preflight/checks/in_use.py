@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.facts.host_config import HostUse
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.settings.layout import WORKER
 from pawl.core.model.version import Minor
 from pawl.core.preflight.checks.facts import Facts, check
@@ -55,46 +55,39 @@ def _each(
             yield from rule(removed.ComponentUpgrade(use, component, target, facts.release_data))
 
 
-@check(
-    U001="the upgrade removes a feature gate in use",
-    U002="the upgrade locks a feature gate in use to a different value",
-)
+@check()
 def feature_gates(facts: Facts) -> Iterator[Finding]:
     return _each(facts, removed.feature_gates)
 
 
-@check(U003="the upgrade removes a flag in use")
+@check()
 def removed_flags(facts: Facts) -> Iterator[Finding]:
     return _each(facts, removed.removed_flags)
 
 
-@check(U004="the upgrade removes an admission plugin in use")
+@check()
 def admission_plugins(facts: Facts) -> Iterator[Finding]:
     return _each(facts, removed.admission_plugins)
 
 
-@check(U005="the upgrade removes the kind of a configuration file in use")
+@check()
 def configuration(facts: Facts) -> Iterator[Finding]:
     return _each(facts, removed.configuration)
 
 
-@check(
-    U006="the upgrade removes an API version that an API server enables",
-    U007="an API server serves removed APIs for one more release",
-)
+@check()
 def served_apis(facts: Facts) -> Iterator[Finding]:
     return _each(facts, removed.served_apis)
 
 
-@check(U012="a component's configuration could not be read")
+@check()
 def unread(facts: Facts) -> Iterator[Finding]:
     """Report component configuration on the hosts that pawl could not read."""
     for use in facts.evidence.uses if facts.evidence else ():
         for source in use.unread:
             yield finding(
-                "U012",
+                Code.CONFIG_UNREAD,
                 Subject(name=source.source, host=use.host, part=source.path or source.source),
                 f"could not be read: {source.why}",
-                "Make it readable by the SSH user (directly or with sudo), or waive this finding.",
                 where=use.host,
             )

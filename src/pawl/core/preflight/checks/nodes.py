@@ -9,7 +9,7 @@ from pawl.core.drain.planning.forecast import nodes_to_drain
 from pawl.core.drain.planning.scenario import is_only_node
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, PRESSURE
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import minor_of
@@ -18,96 +18,80 @@ from pawl.core.rules import interrupted, skew
 from pawl.core.verify.analysis.checks import first_sample_deadline
 
 
-@check(N001="a node is not Ready", N003="an interrupted step left a node partly upgraded")
+@check()
 def ready(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
         if interrupted.is_node_interrupted(n, facts.state):
             yield finding(
-                "N003",
+                Code.NODE_INTERRUPTED,
                 f"node {n.name}",
                 "is in the middle of an upgrade (cordoned by pawl, or new and not Ready).",
                 interrupted.RESUMED_BY_PLAN,
-                warn=True,
             )
         elif not n.ready:
             yield finding(
-                "N001",
+                Code.NODE_NOT_READY,
                 Subject("node", n.name),
                 "is not Ready.",
-                "Repair or remove the node first. Draining other nodes needs its capacity.",
                 warn=not facts.drains_nodes,
             )
 
 
-@check(N016="an unavailable worker is skipped")
+@check()
 def skipped_workers(facts: Facts) -> Iterator[Finding]:
     """Report the unavailable workers that the plan leaves out."""
     for worker in facts.excluded.unavailable:
         yield finding(
-            "N016",
+            Code.WORKER_SKIPPED,
             f"node {worker.node}",
             f"{worker.problem}, so this plan leaves it out.",
-            "Find the cause with `pawl status`. After the repair, a new plan upgrades the node.",
-            warn=True,
         )
 
 
-@check(N002="a node was cordoned outside pawl")
+@check()
 def cordoned(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
         if n.unschedulable and not interrupted.is_node_interrupted(n, facts.state):
             yield finding(
-                "N002",
+                Code.NODE_CORDONED,
                 f"node {n.name}",
                 f"is cordoned{f' by {n.cordoned_by}' if n.cordoned_by else ''}, not by pawl.",
-                "No action is required: pawl upgrades the node and leaves it cordoned.",
-                warn=True,
             )
 
 
-@check(N004="a node is under pressure")
+@check()
 def pressure(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
         conditions = [c for c in n.conditions if c in (*PRESSURE, "NetworkUnavailable")]
         if conditions:
-            yield finding(
-                "N004",
-                f"node {n.name}",
-                f"reports {', '.join(conditions)}.",
-                "Resolve the condition before evicted pods are scheduled on this node.",
-                warn=True,
-            )
+            yield finding(Code.NODE_PRESSURE, f"node {n.name}", f"reports {', '.join(conditions)}.")
 
 
-@check(N005="a node's version is unknown")
+@check()
 def versions(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_nodes:
         return
     for n in facts.state.nodes:
         if not n.kubelet and not interrupted.is_node_interrupted(n, facts.state):
             yield finding(
-                "N005",
-                f"node {n.name}",
-                "does not report its kubelet version.",
-                "Check that its kubelet reports to the API server.",
+                Code.NODE_VERSION_UNKNOWN, f"node {n.name}", "does not report its kubelet version."
             )
 
 
-@check(N013="a limit refers to a pool that does not exist")
+@check()
 def pool_limits(facts: Facts) -> Iterator[Finding]:
     """Report per-pool limits that have no effect, for example because of a misspelled name."""
     pools = {h.node_pool for h in facts.state.hosts if "worker" in h.roles} - {CONTROL_PLANE_POOL}
     for name in sorted(facts.config.policy.limits.pools.keys() - pools):
         yield finding(
-            "N013",
+            Code.POOL_UNKNOWN,
             f"policy.limits.pools.{name}",
             "has no effect, because no worker is in that pool.",
             f"Use the name of a worker pool: {', '.join(sorted(pools)) or 'none exists'}.",
-            warn=True,
         )
 
 
-@check(N007="no other node can run the evicted pods")
+@check()
 def spare_capacity(facts: Facts) -> Iterator[Finding]:
     """Report a cluster that has no second schedulable node to receive the pods of a drained
     node."""
@@ -123,25 +107,22 @@ def spare_capacity(facts: Facts) -> Iterator[Finding]:
     if only := next((n.name for n in nodes if is_only_node(n.name, nodes)), None):
         if only in planned:
             yield finding(
-                "N007",
+                Code.NO_SPARE_NODE,
                 "nodes",
                 f"only {only} runs workloads, so pawl does not drain it. A new kubelet can restart "
                 "its containers, and a reboot stops them regardless of their PDBs.",
-                "Announce possible downtime, or add a node.",
-                warn=True,
             )
     elif len(schedulable) < 2:
         yield finding(
-            "N007",
+            Code.NO_SPARE_NODE,
             "nodes",
             f"{counted(len(schedulable), 'node', 'accept')} pods, so evicted pods stay Pending "
             "until the drained node is uncordoned.",
             "Announce the downtime, or add a node.",
-            warn=True,
         )
 
 
-@check(N009="a node runs on an unknown host")
+@check()
 def known_hosts(facts: Facts) -> Iterator[Finding]:
     """Report nodes that must be upgraded but whose host is not listed in pawl.yaml. The run would
     stop when it reached such a node.
@@ -152,7 +133,7 @@ def known_hosts(facts: Facts) -> Iterator[Finding]:
         node = facts.state.node(name)
         if facts.state.host((node.host if node else "") or name) is None:
             yield finding(
-                "N009",
+                Code.NODE_HOST_UNKNOWN,
                 f"node {name}",
                 "does not match any host in pawl.yaml, so its kubelet cannot be upgraded.",
                 unknown_host_remedy(facts.config),
@@ -172,7 +153,7 @@ def unknown_host_remedy(config: Config) -> str:
     )
 
 
-@check(N017="a node has the name of a host that does not run it")
+@check()
 def impostors(facts: Facts) -> Iterator[Finding]:
     """Report nodes that would direct a node's upgrade, reboot or replacement to another host.
 
@@ -215,7 +196,7 @@ def impostors(facts: Facts) -> Iterator[Finding]:
         else:
             continue
         yield finding(
-            "N017",
+            Code.WRONG_HOST,
             f"node {node.name}",
             f"matches the host {host.name}, but that host {reason}.",
             remedy,
@@ -239,16 +220,14 @@ def _misdirected_members(facts: Facts) -> Iterator[Finding]:
         )
         if not is_stored and any(c.component == "etcd" for c in host.certificates):
             yield finding(
-                "N017",
+                Code.WRONG_HOST,
                 f"etcd member {member.name}",
                 f"matches the host {host.name}, but serves a certificate that the host lacks.",
-                "Check that the host's address and SSH alias lead to this cluster. If you have "
-                "replaced the member's certificate, restart the member.",
                 warn=bool(related),
             )
 
 
-@check(N010="a node is not a Linux machine")
+@check()
 def unsupported_nodes(facts: Facts) -> Iterator[Finding]:
     """Report the Windows and virtual nodes that the plan does not upgrade.
 
@@ -263,7 +242,7 @@ def unsupported_nodes(facts: Facts) -> Iterator[Finding]:
         found[n.unmanaged_kind, too_old].append(n.name)
     for (kind, too_old), names in sorted(found.items()):
         yield finding(
-            "N010",
+            Code.NODE_NOT_LINUX,
             f"{kind} nodes",
             f"are not upgraded by pawl: {abbreviate(names, 5)}."
             + (f" Their kubelets are too old for {target} API servers." if too_old else ""),
@@ -274,7 +253,7 @@ def unsupported_nodes(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check(N008="a soak is too short to measure the pods on upgraded nodes")
+@check()
 def soak_lengths(facts: Facts) -> Iterator[Finding]:
     """Report soak times that are too short for the metric checks to measure the pods on upgraded
     nodes."""
@@ -288,11 +267,10 @@ def soak_lengths(facts: Facts) -> Iterator[Finding]:
     needs = first_sample_deadline(metrics)
     if policy.soak.node < needs:
         yield finding(
-            "N008",
+            Code.SOAK_TOO_SHORT,
             "policy.soak.node",
             f"is {policy.soak.node:g} s, but pods on the canary are first measured {needs:g} s "
             f"after they start (warm-up {metrics.warm_up:g} s, rate window "
             f"{metrics.rate_window:g} s, poll interval {metrics.step:g} s).",
             f"Set policy.soak.node to {needs:g} or more, or lower metrics.warm_up.",
-            warn=True,
         )

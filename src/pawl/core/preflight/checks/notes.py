@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.release_notes import EvaluatedNote
 from pawl.core.model.version import Minor
 from pawl.core.preflight.checks.facts import Facts, check
@@ -14,14 +14,14 @@ from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.rules import skew
 
 
-@check(K001="an urgent release note needs an acknowledgement", K006="a release note is an advisory")
+@check()
 def release_notes(facts: Facts) -> Iterator[Finding]:
     """Report the urgent release notes that an operator must acknowledge, and those that are only
     advisory."""
     yield from note_findings(facts.evidence.notes if facts.evidence else ())
 
 
-@check(K002="release notes for the upgrade are unavailable")
+@check()
 def notes_read(facts: Facts) -> Iterator[Finding]:
     """Report releases in the upgrade path whose release notes are unavailable.
 
@@ -39,12 +39,12 @@ def notes_read(facts: Facts) -> Iterator[Finding]:
         "repository to a directory, and set PAWL_CHANGELOGS to that directory."
     )
     for message in known.notes_unread:
-        yield finding("K002", "release notes", message, remedy)
+        yield finding(Code.NOTES_UNREAD, "release notes", message, remedy)
     for message in known.notes_newer:
-        yield finding("K002", "release notes", message, remedy, warn=True)
+        yield finding(Code.NOTES_UNREAD, "release notes", message, remedy, warn=True)
 
 
-def _unreadable_source(code: str, command: str, unread: Unread) -> Finding:
+def _unreadable_source(code: Code, command: str, unread: Unread) -> Finding:
     """Return the finding for a data source that `pawl check scan` or `pawl check inventory` could
     not read.
 
@@ -62,46 +62,43 @@ def _unreadable_source(code: str, command: str, unread: Unread) -> Finding:
     )
 
 
-@check(S000="the scan could not read a source")
+@check()
 def scan_read(facts: Facts) -> Iterator[Finding]:
     """Report the data sources that `pawl check scan` could not read."""
     for unread in facts.evidence.scan_unread if facts.evidence else ():
-        yield _unreadable_source("S000", "scan", unread)
+        yield _unreadable_source(Code.SCAN_UNREAD, "scan", unread)
 
 
 @check()
 def scanned(facts: Facts) -> Iterator[Finding]:
-    """Yield the findings of `pawl check scan`. Their codes are declared in
-    `pawl.check.scan.rules`."""
+    """Yield the findings of `pawl check scan`."""
     yield from facts.evidence.scan if facts.evidence else ()
 
 
-@check(A000="the inventory could not read a source")
+@check()
 def inventory_read(facts: Facts) -> Iterator[Finding]:
     """Report the data sources that `pawl check inventory` could not read, because an installed
     add-on may have been missed as a result."""
     for unread in facts.evidence.inventory_unread if facts.evidence else ():
-        yield _unreadable_source("A000", "inventory", unread)
+        yield _unreadable_source(Code.INVENTORY_UNREAD, "inventory", unread)
 
 
 @check()
 def inventoried(facts: Facts) -> Iterator[Finding]:
-    """Yield the findings of `pawl check inventory`. Their codes are declared in
-    `pawl.check.inventory.inventory_checks`."""
+    """Yield the findings of `pawl check inventory`."""
     yield from facts.evidence.inventory if facts.evidence else ()
 
 
-@check(U013="a target binary could not be tested")
+@check()
 def untested_binaries(facts: Facts) -> Iterator[Finding]:
     for binary in facts.evidence.not_validated if facts.evidence else ():
         yield finding(
-            "U013",
+            Code.BINARY_UNTESTED,
             binary.source,
             f"was not tested against the current flags and configuration: {binary.why}. Only the "
             "release data was checked.",
             f"Run `pawl artifact fetch kubernetes {binary.source.split()[-1]}`, then plan again on "
             "a Linux system that supports Landlock.",
-            warn=True,
         )
 
 
@@ -116,10 +113,10 @@ def note_findings(notes: Iterable[EvaluatedNote]) -> Iterator[Finding]:
         command = f"pawl check changelog {minor.major}.{minor.minor - 1} {minor}"
         if note.warns:
             remedy = f"This note concerns {note.advisory}. `{command}` prints the full text."
-            yield finding("K006", item.subject, item.title, remedy, warn=True, minor=str(minor))
+            yield finding(Code.ADVISORY_NOTE, item.subject, item.title, remedy, minor=str(minor))
         elif note.blocks and not note.enforced_by:
             yield finding(
-                "K001",
+                Code.URGENT_NOTE,
                 Subject(name=item.subject, part=item.id),
                 f"{item.title} [{note.verdict}: {'; '.join(note.evidence)}]",
                 f"Read the note with `{command}`, act on it, and then run "

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.preflight.checks.facts import Facts, check
 
 
-@check(
-    H043="a package dependency is missing",
-    H044="the installed package is not available for a rollback",
-)
+@check()
 def package_availability(facts: Facts) -> Iterator[Finding]:
     """Report the dependencies and rollback packages that the repository does not provide."""
     for row in facts.binaries:
@@ -22,19 +19,16 @@ def package_availability(facts: Facts) -> Iterator[Finding]:
         setting = "containerd_packages" if row.component == CONTAINERD else "packages"
         if row.missing_dependencies:
             yield finding(
-                "H043",
+                Code.DEPENDENCY_MISSING,
                 subject,
                 f"has package dependencies that are missing on {hosts}, and that pawl cannot "
                 f"install from artifacts.{setting}: {', '.join(row.missing_dependencies)}.",
-                "Install them with apt or dnf, then plan again.",
             )
         if row.withdrawn:
             yield finding(
-                "H044",
+                Code.PACKAGE_WITHDRAWN,
                 subject,
                 f"is not available from artifacts.{setting}, so pawl saves the installed binaries "
                 f"on {hosts}. A rollback restores them, but the package database keeps the new "
                 "version.",
-                "To roll back the whole package, use a repository or directory with both versions.",
-                warn=True,
             )

@@ -7,14 +7,14 @@ from collections.abc import Iterator
 from pawl.core.model.facts import stacked
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, workloads_of
 from pawl.core.model.facts.images import FROZEN_REGISTRY, REGISTRY, registry_of
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import OLDEST_SUPPORTED
 from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.rules import coredns, skew
 
 
-@check(H032="the cluster is older than pawl supports")
+@check()
 def supported_version(facts: Facts) -> Iterator[Finding]:
     """Refuse a Kubernetes upgrade while an API server is older than the oldest supported minor
     version."""
@@ -22,14 +22,14 @@ def supported_version(facts: Facts) -> Iterator[Finding]:
     upgrades = facts.touches_control_plane or facts.touches_nodes
     if upgrades and span is not None and span[0] < OLDEST_SUPPORTED:
         yield finding(
-            "H032",
+            Code.CLUSTER_TOO_OLD,
             f"Kubernetes {span[0]}",
             f"is older than {OLDEST_SUPPORTED}, the oldest version that pawl upgrades.",
             f"Upgrade to {OLDEST_SUPPORTED} with the tool that installed the cluster.",
         )
 
 
-@check(H033="images come from the frozen registry k8s.gcr.io")
+@check()
 def frozen_registry(facts: Facts) -> Iterator[Finding]:
     """Warn if the upgrade moves the cluster's images from k8s.gcr.io to the current registry."""
     if not facts.config.layout.supports.bundled_add_ons or not facts.target.kubernetes:
@@ -37,16 +37,15 @@ def frozen_registry(facts: Facts) -> Iterator[Finding]:
     add_ons = (a for a in facts.state.add_ons if a.workload in KUBEADM_ADD_ONS)
     if any(registry_of(image) == FROZEN_REGISTRY for a in add_ons for _, image in a.images):
         yield finding(
-            "H033",
+            Code.REGISTRY_FROZEN,
             FROZEN_REGISTRY,
             f"is frozen, so the upgrade pulls new images from {REGISTRY}, as kubeadm does.",
             f"Allow {REGISTRY} in firewalls and registry mirrors. If an image cannot be pulled, "
             "the run stops before it changes anything.",
-            warn=True,
         )
 
 
-@check(H030="the container runtime cannot be queried without crictl")
+@check()
 def runtime_client(facts: Facts) -> Iterator[Finding]:
     """Find kubeadm nodes that have neither crictl nor a containerd that `ctr` can reach."""
     if not facts.config.layout.supports.static_pods:
@@ -58,15 +57,14 @@ def runtime_client(facts: Facts) -> Iterator[Finding]:
         static_pods = bool(stacked.static_pods_of(host.name, facts.state))
         effect = "inspect its static pods" if static_pods else "pull images on it in advance"
         yield finding(
-            "H030",
+            Code.CRICTL_MISSING,
             f"host {host.name}",
             f"has no crictl, and ctr cannot query its runtime, so pawl cannot {effect}.",
-            "Install crictl (the cri-tools package).",
             warn=not static_pods or node.runtime.startswith("containerd:"),
         )
 
 
-@check(H031="a required tool is not installed on a host")
+@check()
 def required_tools(facts: Facts) -> Iterator[Finding]:
     """Report hosts that lack a tool that pawl's scripts use. `ctr` is required only on hosts with
     static pods."""
@@ -76,14 +74,14 @@ def required_tools(facts: Facts) -> Iterator[Finding]:
         )
         if tools := ", ".join(tool for tool in host.missing_tools if tool not in optional):
             yield finding(
-                "H031",
+                Code.TOOL_MISSING,
                 f"host {host.name}",
                 f"lacks tools that the upgrade runs: {tools}.",
                 f"Install {tools} on the host.",
             )
 
 
-@check(C022="kubeadm cannot upgrade CoreDNS")
+@check()
 def coredns_migration(facts: Facts) -> Iterator[Finding]:
     """Warn if the plan leaves CoreDNS unchanged because kubeadm would fail to migrate it."""
     found = facts.state.add_on(coredns.WORKLOAD)
@@ -92,9 +90,5 @@ def coredns_migration(facts: Facts) -> Iterator[Finding]:
         return
     if obstacle := coredns.migration_obstacle(facts.state, Minor.parse(facts.target.kubernetes)):
         yield finding(
-            "C022",
-            "CoreDNS",
-            f"{obstacle}, so the plan leaves it unchanged.",
-            "No action is needed. To upgrade it with pawl, list it under `add_ons` in pawl.yaml.",
-            warn=True,
+            Code.COREDNS_SKIPPED, "CoreDNS", f"{obstacle}, so the plan leaves it unchanged."
         )

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from pawl.core.model.dates import iso_date
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import NEWEST_TESTED
 from pawl.core.preflight.checks.facts import Facts, check
@@ -39,7 +39,7 @@ def _untested_minors(facts: Facts) -> dict[str, str]:
     return found
 
 
-@check(K003="an untested target is not allowed", K007="the target is untested")
+@check()
 def target_known(facts: Facts) -> Iterator[Finding]:
     """Report one blocker for the untested target minor versions, or warn if `--allow-untested` is
     set."""
@@ -49,11 +49,11 @@ def target_known(facts: Facts) -> Iterator[Finding]:
     if facts.target.allow_untested:
         for subject, reason in untested.items():
             remedy = "Read its release notes, and upgrade a test cluster first."
-            yield finding("K007", subject, f"is untested: {reason}.", remedy, warn=True)
+            yield finding(Code.TARGET_UNTESTED, subject, f"is untested: {reason}.", remedy)
         return
     options = replace(facts.target, allow_untested=True).options
     yield finding(
-        "K003",
+        Code.TARGET_NOT_ALLOWED,
         "target",
         " ".join(f"{subject} is untested: {reason}." for subject, reason in untested.items()),
         "Install a newer version of pawl, or accept the risk with "
@@ -61,16 +61,14 @@ def target_known(facts: Facts) -> Iterator[Finding]:
     )
 
 
-@check(K008="the release data is outdated")
+@check()
 def data_age(facts: Facts) -> Iterator[Finding]:
     """Warn if the release data was outdated at the time the cluster state was observed."""
     age = facts.release_data.age_days(iso_date(facts.state.taken_at))
     if facts.evidence and age > MAX_AGE_DAYS:
         yield finding(
-            "K008",
+            Code.RELEASE_DATA_OLD,
             "release data",
             f"is from {facts.release_data.as_of}, more than {MAX_AGE_DAYS} days ago. It probably "
             "lacks newer patch releases and known bugs.",
-            "Install a newer version of pawl.",
-            warn=True,
         )

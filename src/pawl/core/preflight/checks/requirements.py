@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pawl.core.model.facts.cluster import Node
 from pawl.core.model.facts.flags import parse_bool
 from pawl.core.model.facts.host_config import HostUse
-from pawl.core.model.findings import Finding, Location, Subject, finding
+from pawl.core.model.findings import Code, Finding, Location, Subject, finding
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import (
@@ -34,7 +34,7 @@ from pawl.core.rules.removed import gates
 _RUNTIME = re.compile(r"^(?P<name>[\w-]+)(?:://| )v?(?P<version>\d+\.\d+(?:\.\d+)?)")
 
 
-@check(U008="the container runtime is too old for the target")
+@check()
 def runtimes(facts: Facts) -> Iterator[Finding]:
     target = target_minor(facts)
     if not target or facts.evidence is None:
@@ -53,10 +53,9 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
                 <= minor_sort_key(target)
             ):
                 yield finding(
-                    "U008",
+                    Code.RUNTIME_TOO_OLD,
                     subject,
                     "uses dockershim, which was removed in 1.24, so the kubelet would not start.",
-                    "Migrate the node to containerd or CRI-O first, or install cri-dockerd.",
                     minor=str(DOCKERSHIM_REMOVED),
                     where=Location(node.name),
                 )
@@ -66,7 +65,7 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
             and Minor.parse(target) >= CRI_V1_REQUIRED_SINCE
         ):
             yield finding(
-                "U008",
+                Code.RUNTIME_TOO_OLD,
                 subject,
                 "does not support CRI v1, which a 1.26 kubelet needs to register its node.",
                 _containerd_remedy(facts, target),
@@ -75,7 +74,7 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
             )
         elif unmet := _unmet(facts, name, version, node.kubelet or "", target):
             yield finding(
-                "U008",
+                Code.RUNTIME_TOO_OLD,
                 subject,
                 f"is older than Kubernetes {unmet.minor} supports "
                 f"({unmet.value}: {unmet.requirement}).",
@@ -138,7 +137,7 @@ def _numbers(text: str) -> tuple[int, ...]:
     return tuple(int(n) for n in re.findall(r"\d{1,9}", text)[:3])
 
 
-@check(U009="the kubelet will reject cgroup v1")
+@check()
 def cgroups(facts: Facts) -> Iterator[Finding]:
     target = target_minor(facts)
     if not target or Minor.parse(target) < CGROUP_V1_REJECTED_SINCE:
@@ -150,16 +149,15 @@ def cgroups(facts: Facts) -> Iterator[Finding]:
         allowed, where = _allows_v1(use)
         if allowed:
             yield finding(
-                "U009",
+                Code.CGROUP_V1,
                 Subject("kubelet", host=use.host),
                 "runs on the deprecated cgroup v1, which failCgroupV1: false still allows.",
-                "Migrate the node to cgroup v2 during one of the next upgrades.",
                 where=where,
                 warn=True,
             )
         else:
             yield finding(
-                "U009",
+                Code.CGROUP_V1,
                 Subject("kubelet", host=use.host),
                 f"runs on cgroup v1, which a {CGROUP_V1_REJECTED_SINCE} kubelet rejects by "
                 "default.",
@@ -187,7 +185,7 @@ def _allows_v1(use: HostUse) -> tuple[bool, Location]:
     return allowed, where
 
 
-@check(U010="the kernel is too old for an enabled feature")
+@check()
 def kernels(facts: Facts) -> Iterator[Finding]:
     """Report kernels that are older than an enabled Kubernetes feature requires."""
     target = target_minor(facts)
@@ -205,14 +203,12 @@ def kernels(facts: Facts) -> Iterator[Finding]:
                 continue
             if where := _enabled_at(use, component, row.requirement):
                 yield finding(
-                    "U010",
+                    Code.KERNEL_LACKS_FEATURE,
                     Subject("kernel", host.kernel if host else "", host=name),
                     f"is older than {row.value}, which {component} requires for an enabled feature "
                     f"({row.requirement}).",
-                    "Upgrade the kernel, or disable the feature.",
                     minor=row.minor,
                     where=where,
-                    warn=True,
                 )
 
 
@@ -230,7 +226,7 @@ def _enabled_at(use: HostUse, component: str, requirement: str) -> Location | No
     return None
 
 
-@check(U014="the kernel is older than the target supports")
+@check()
 def unsupported_kernels(facts: Facts) -> Iterator[Finding]:
     """Report each kernel release once."""
     target = target_minor(facts)
@@ -241,14 +237,12 @@ def unsupported_kernels(facts: Facts) -> Iterator[Finding]:
             nodes.setdefault(node.kernel, []).append(node.name)
     for kernel, names in sorted(nodes.items()):
         yield finding(
-            "U014",
+            Code.KERNEL_TOO_OLD,
             Subject("kernel", kernel),
             f"on {abbreviate(names)} is older than {MIN_KERNELS[limits[-1]]}, the oldest kernel "
             f"that kubeadm {target} supports.",
-            "Upgrade the kernel, or confirm that its vendor supports this Kubernetes version.",
             minor=str(limits[-1]),
             where=Location(names[0]),
-            warn=True,
         )
 
 
@@ -256,7 +250,7 @@ def _proxy_daemons(facts: Facts) -> tuple[HostUse, ...]:
     return facts.evidence.proxies if facts.evidence and facts.touches_nodes else ()
 
 
-@check(U015="kube-proxy's mode is deprecated or unset")
+@check()
 def proxy_modes(facts: Facts) -> Iterator[Finding]:
     problems = {
         "ipvs": (IPVS_DEPRECATED_SINCE, "uses the deprecated IPVS mode, which 1.40 is to disable."),
@@ -270,17 +264,15 @@ def proxy_modes(facts: Facts) -> Iterator[Finding]:
         since, message = problems[mode.value]
         if Minor.parse(target) >= since:
             yield finding(
-                "U015",
+                Code.PROXY_MODE,
                 Subject("kube-proxy", host=use.host),
                 message,
-                "Before 1.40, set the mode to iptables, or to nftables on Linux 5.13 or later.",
                 minor=str(since),
                 where=Location(use.host, mode.path, mode.line),
-                warn=True,
             )
 
 
-@check(U011="a flag uses a cloud provider that the upgrade removes")
+@check()
 def providers(facts: Facts) -> Iterator[Finding]:
     target = target_minor(facts)
     if not target:
@@ -295,11 +287,10 @@ def providers(facts: Facts) -> Iterator[Finding]:
             row = removed.get(flag.value) if flag.name == "cloud-provider" else None
             if row is not None:
                 yield finding(
-                    "U011",
+                    Code.PROVIDER_REMOVED,
                     Subject(component, host=use.host),
                     f"--cloud-provider={row.name} is an in-tree provider that was removed in "
                     f"{row.removed}, so the component would not start.",
-                    "Migrate to an external cloud controller (--cloud-provider=external) first.",
                     minor=row.removed,
                     where=Location(use.host, flag.path, flag.line),
                 )

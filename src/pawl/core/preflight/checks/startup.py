@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from pawl.core.drain.planning.forecast import nodes_to_drain
 from pawl.core.model.facts.cluster import Certificate, ClusterState, Host
 from pawl.core.model.facts.startup import StartupProblem
-from pawl.core.model.findings import Finding, Severity, Subject, finding
+from pawl.core.model.findings import Code, Finding, Severity, Subject, finding
 from pawl.core.model.plan import Target
 from pawl.core.model.plural import counted
 from pawl.core.model.settings.config import Config
@@ -65,7 +65,7 @@ def _restart_test(facts: Facts) -> Callable[[Host, str], bool]:
     return restarts
 
 
-@check(H003="a certificate has expired or expires soon", H013="the upgrade renews certificates")
+@check()
 def certificates(facts: Facts) -> Iterator[Finding]:
     """Find certificates that expire soon and that neither the kubelet nor the plan renews."""
     limit, now = facts.config.policy.limits.certificate_days, facts.state.taken_at
@@ -85,7 +85,7 @@ def certificates(facts: Facts) -> Iterator[Finding]:
             else:
                 when = f"expires in {counted(round(days), 'day')}; the minimum is {limit:.0f} days."
             yield finding(
-                "H003",
+                Code.HOST_CERTIFICATE,
                 Subject("certificate", c.where, host=host.name, part=c.subject),
                 f"({c.subject}) {when}",
                 _renewal_remedy(c, host, now),
@@ -136,19 +136,13 @@ def _renewed(host: Host, renewed: Collection[Certificate], now: float) -> Findin
         names.append(c.where.rpartition("/")[2])
     ends = "; ".join(f"in {counted(day, 'day')}: {', '.join(names)}" for day, names in days.items())
     return finding(
-        "H013",
+        Code.CERTIFICATE_RENEWAL,
         Subject("certificates", host=host.name),
         f"expire {ends}. kubeadm renews them just before a planned restart.",
-        "No action is required. To skip the renewal, set "
-        "policy.limits.certificate_renewal_days to 0.",
-        warn=True,
     )
 
 
-@check(
-    H014="a file that a component needs is missing",
-    H020="a file that a component reads at startup is invalid",
-)
+@check()
 def files(facts: Facts) -> Iterator[Finding]:
     """Find missing or invalid files that a component needs to start, or that kubeadm needs."""
     restarts = _restart_test(facts)
@@ -170,7 +164,7 @@ def files(facts: Facts) -> Iterator[Finding]:
             elif problem.warning:
                 effect = problem.warning
             yield finding(
-                "H014" if problem.kind == "missing" else "H020",
+                Code.FILE_MISSING if problem.kind == "missing" else Code.FILE_INVALID,
                 Subject(name=problem.path, host=host.name),
                 f"{problem.detail}, so {effect}.",
                 remedy,
@@ -178,7 +172,7 @@ def files(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check(H021="a kubelet would restart with a different node name")
+@check()
 def node_names(facts: Facts) -> Iterator[Finding]:
     """Report kubelets whose hostname, `--hostname-override` or client certificate does not match
     the name of their node."""
@@ -205,7 +199,7 @@ def node_names(facts: Facts) -> Iterator[Finding]:
         else:
             continue
         yield finding(
-            "H021",
+            Code.NODE_NAME_CHANGED,
             f"kubelet on {host.name}",
             message,
             remedy,
@@ -214,7 +208,7 @@ def node_names(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check(H025="a kubelet and the API servers would not trust each other")
+@check()
 def mutual_trust(facts: Facts) -> Iterator[Finding]:
     """Report kubelets whose credentials on disk belong to a certificate authority other than the
     one that the cluster uses."""
@@ -244,7 +238,7 @@ def mutual_trust(facts: Facts) -> Iterator[Finding]:
         else:
             continue
         yield finding(
-            "H025",
+            Code.KUBELET_UNTRUSTED,
             f"kubelet on {host.name}",
             f"could not connect after a restart: {message}.",
             remedy,
@@ -253,10 +247,7 @@ def mutual_trust(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check(
-    H022="swap is on and the kubelet does not allow it",
-    H023="a kubelet setting does not match its host",
-)
+@check()
 def host_requirements(facts: Facts) -> Iterator[Finding]:
     """Find kubelets that would not restart because the host no longer meets a requirement of their
     configuration, such as disabled swap."""
@@ -267,13 +258,13 @@ def host_requirements(facts: Facts) -> Iterator[Finding]:
         uses_own_driver = runtimes.get(host.name, "").startswith("containerd://1.")
         for problem in host.startup_problems:
             if problem.kind == "swap":
-                code = "H022"
+                code = Code.SWAP_ON
                 remedy = (
                     "Run `swapoff -a` and remove swap from /etc/fstab, or set failSwapOn: false in "
                     "the kubelet configuration and remove any --fail-swap-on flag."
                 )
             elif problem.kind in _HOST_REMEDIES:
-                code, remedy = "H023", _HOST_REMEDIES[problem.kind]
+                code, remedy = Code.KUBELET_HOST_MISMATCH, _HOST_REMEDIES[problem.kind]
             else:
                 continue
             if problem.kind != "cgroup-driver" or uses_own_driver:
@@ -287,7 +278,7 @@ def host_requirements(facts: Facts) -> Iterator[Finding]:
                 )
 
 
-@check(H024="a static pod manifest cannot be edited safely")
+@check()
 def manifest_edits(facts: Facts) -> Iterator[Finding]:
     """Report static pod manifests that pawl cannot edit safely, because a trial edit changed more
     than the image and the flags."""
@@ -301,12 +292,9 @@ def manifest_edits(facts: Facts) -> Iterator[Finding]:
                 problem.component, facts.touches_control_plane
             ):
                 yield finding(
-                    "H024",
+                    Code.MANIFEST_UNEDITABLE,
                     f"{problem.component} on {host.name}",
                     f"has a manifest that pawl cannot edit safely: {problem.detail}.",
-                    "List the binary and each flag as separate items of `command` or `args`, "
-                    "without a shell or YAML anchors. Saving the file restarts the pod, so edit "
-                    "one host at a time.",
                     where=f"{host.name}:{problem.path}",
                 )
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pawl.core.model.facts.flags import name_of
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.version import Version, minor_of
 from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.rules import etcd
@@ -13,7 +13,7 @@ from pawl.core.rules.graceful_stop import managed_flags
 from pawl.core.rules.kubeadm_manifests import manual_flags
 
 
-@check(H017="static pod flags do not match kubeadm-config")
+@check()
 def unknown_to_kubeadm(facts: Facts) -> Iterator[Finding]:
     """Report, in a single finding, the flags that a manual `kubeadm upgrade` would drop.
 
@@ -35,14 +35,11 @@ def unknown_to_kubeadm(facts: Facts) -> Iterator[Finding]:
             for (component, names), hosts in found.items()
         )
         yield finding(
-            "H017",
+            Code.KUBEADM_FLAG_DRIFT,
             "ConfigMap kube-system/kubeadm-config",
             f"lacks these flags or has different values: {details}. This upgrade keeps them, but "
             "new control plane nodes would not get them, and a manual `kubeadm upgrade` drops "
             "them.",
-            "Run `kubectl -n kube-system edit configmap kubeadm-config`. Add the flags to each "
-            "component's `extraArgs`, and the files that they use to `extraVolumes`.",
-            warn=True,
         )
     yield from _old_flags(facts, config.extra_args.get("etcd", ()))
 
@@ -63,16 +60,15 @@ def _old_flags(facts: Facts, extra: tuple[str, ...]) -> Iterator[Finding]:
             f"for {name_of(flag)} {etcd.remedy(flag, row, newest)}" for flag, row in rejected
         )
         yield finding(
-            "H017",
+            Code.KUBEADM_FLAG_DRIFT,
             "ConfigMap kube-system/kubeadm-config, etcd.local.extraArgs",
             f"has flags that etcd {newest.minor_line} rejects: {names}. pawl updates only the "
             "manifests, so etcd would not start on a control plane node that joins later.",
             f"Run `kubectl -n kube-system edit configmap kubeadm-config`: {remedies}.",
-            warn=True,
         )
 
 
-@check(H018="a static pod's image has no version tag")
+@check()
 def released(facts: Facts) -> Iterator[Finding]:
     """Report static pods whose target image cannot be derived from the current image."""
     for host in facts.ssh_hosts:
@@ -82,17 +78,15 @@ def released(facts: Facts) -> Iterator[Finding]:
             )
             if touched and installed.pod and not installed.selected_version:
                 yield finding(
-                    "H018",
+                    Code.IMAGE_UNTAGGED,
                     f"{installed.component} on {host.name}",
                     "has an image without a version tag: the manifest specifies only a digest, or "
                     "a tag that is not a version.",
-                    "Use the running version as the image tag, as kubeadm does (`kubeadm config "
-                    "images list`). A digest may follow the tag.",
                     where=facts.flags_at(host.name, installed.component),
                 )
 
 
-@check(H019="a static pod pulls its image at each start")
+@check()
 def pulled_again(facts: Facts) -> Iterator[Finding]:
     """Report static pods that would pull their image again after pawl has verified it.
 
@@ -110,11 +104,9 @@ def pulled_again(facts: Facts) -> Iterator[Finding]:
             )
             if touched and installed.pulls and not pinned:
                 yield finding(
-                    "H019",
+                    Code.IMAGE_ALWAYS_PULLED,
                     f"{installed.component} on {host.name}",
                     "has `imagePullPolicy: Always`. The kubelet would pull the new tag again after "
                     "pawl has verified the image, so an unverified image could run.",
-                    "Set `imagePullPolicy: IfNotPresent` in the manifest, as kubeadm does. Saving "
-                    "the file restarts the pod, so edit one host at a time.",
                     where=facts.flags_at(host.name, installed.component),
                 )

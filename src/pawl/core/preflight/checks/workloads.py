@@ -9,13 +9,13 @@ from msgspec.structs import replace
 from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, workloads_of
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.rules import interrupted
 from pawl.core.rules.add_ons import add_ons_in_scope
 
 
-@check(W000="some workloads could not be read")
+@check()
 def workloads_read(facts: Facts) -> Iterator[Finding]:
     """Report the resources that the workload analysis could not read.
 
@@ -27,7 +27,7 @@ def workloads_read(facts: Facts) -> Iterator[Finding]:
         return
     for unread in (*moves.unread, *moves.unread_objects):
         yield finding(
-            "W000",
+            Code.WORKLOADS_UNREAD,
             f"workloads of {unread.source}",
             f"could not be read: {unread.why}",
             "Correct the object. Until then, the drain analysis ignores it."
@@ -39,7 +39,7 @@ def workloads_read(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check()  # The codes are declared in `pawl.core.drain.planning.obstacles`.
+@check()
 def obstacles(facts: Facts) -> Iterator[Finding]:
     """Report the obstacles to the drains. A degraded workload blocks the plan only if it is an
     add-on that kubeadm upgrades."""
@@ -54,14 +54,20 @@ def obstacles(facts: Facts) -> Iterator[Finding]:
     )
     reboots = (facts.target.reboot or facts.config.policy.reboot) != "never"
     stops_pods = reboots or facts.target.containerd or facts.replaced_groups()
-    for o in (o for o in facts.moves.obstacles if stops_pods or o.code != "PAWL-W125"):
-        if o.code == "PAWL-W117" and not is_explained and _kubeadm_upgrades(facts, o.workload):
+    for o in (o for o in facts.moves.obstacles if stops_pods or o.code != Code.POD_CAN_RETURN):
+        if (
+            o.code == Code.WORKLOAD_DEGRADED
+            and not is_explained
+            and _kubeadm_upgrades(facts, o.workload)
+        ):
             message = (
                 f"{o.message} The plan upgrades this add-on, and its rollout could not complete."
             )
-            blocker = finding("W117", o.about, message, "Fix its pods before the upgrade.")
+            blocker = finding(Code.WORKLOAD_DEGRADED, o.about, message)
             yield replace(blocker, subject=o.subject)
-        elif o.code != "PAWL-W117" or not _reported_elsewhere(facts, facts.moves, o.workload):
+        elif o.code != Code.WORKLOAD_DEGRADED or not _reported_elsewhere(
+            facts, facts.moves, o.workload
+        ):
             yield o.without_details()
 
 
@@ -80,12 +86,15 @@ def _reported_elsewhere(facts: Facts, moves: DrainForecast, workload: str) -> bo
     if workload in workloads_of(add_ons_in_scope(facts.target, facts.config), facts.state):
         return True  # PAWL-N012
     if any(
-        o.code in ("PAWL-W103", "PAWL-W109", "PAWL-W122") and o.workload == workload
+        o.code in (Code.PDB_EXHAUSTED, Code.WEBHOOK_NOT_REDUNDANT, Code.STATEFULSET_STUCK)
+        and o.workload == workload
         for o in moves.obstacles
     ):
         return True
     scan = facts.evidence.scan if facts.evidence else ()
     backends: set[str] = set()
-    for found in (f for f in scan if f.code in ("PAWL-S012", "PAWL-S013")):
+    for found in (
+        f for f in scan if f.code in (Code.CRD_CONVERSION_UNAVAILABLE, Code.APISERVICE_UNAVAILABLE)
+    ):
         backends.add(found.about.part)
     return not backends.isdisjoint(moves.unhealthy.get(workload, ()))

@@ -10,7 +10,8 @@ from pawl.core.engine.gate import Check
 from pawl.core.model.actions import RepairMachine, ReplaceMachine
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated, violated_if
 from pawl.core.model.facts.cluster import PRESSURE
-from pawl.core.rules.deletions import ETCD_LOCATION, runs_no_etcd, unknown_etcd_location
+from pawl.core.model.findings import Code
+from pawl.core.rules.deletions import runs_no_etcd, unknown_etcd_location
 from pawl.core.steps import control_plane_checks, node_checks
 from pawl.core.steps.groups.control import GroupControl, observe_cluster
 from pawl.core.steps.groups.successor import unhealthy_reason
@@ -60,7 +61,7 @@ async def has_no_member(ctx: Context, action: ReplaceMachine | RepairMachine) ->
         case Unknown(reason) if not ctx.state.etcd_access:
             found = unknown_etcd_location(group, reason)
             return HOLDS if ctx.accepts(found) else Unknown(ctx.describe_blocker(found))
-        case Unknown(reason) if not ctx.plan.accepts(ETCD_LOCATION, subject):
+        case Unknown(reason) if not ctx.plan.accepts(Code.GROUP_MAY_RUN_ETCD, subject):
             return Unknown(f"{subject} {reason}")
     return HOLDS
 

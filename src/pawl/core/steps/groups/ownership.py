@@ -15,7 +15,7 @@ from pawl.core.model.actions.groups import ESTABLISHED, GroupAction
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.groups import Group, Machine, Replacement
-from pawl.core.rules.deletions import UNFINISHED
+from pawl.core.model.findings import Code
 from pawl.core.rules.pool_sizes import planned_size
 
 _SELECTED = "selected"
@@ -95,7 +95,7 @@ def is_selected(ctx: Context, machine: Machine) -> bool:
     unfinished."""
     milestones = (name for step in ctx.view().steps.values() for name in step.milestones)
     return any(name.endswith(f"{_SELECTED} {machine.id}") for name in milestones) or any(
-        (f.code, f.uid) == (UNFINISHED, machine.id) for f in ctx.plan.findings
+        (f.code, f.uid) == (Code.REPLACEMENT_UNFINISHED, machine.id) for f in ctx.plan.findings
     )
 
 

@@ -16,7 +16,7 @@ from pawl.core.drain.planning.scenario import replacement_node
 from pawl.core.drain.planning.scheduler.placement import SchedulerSimulation, Unschedulable
 from pawl.core.drain.planning.scope import MoveScope
 from pawl.core.model.facts import markers
-from pawl.core.model.findings import Severity
+from pawl.core.model.findings import Code, Severity
 from pawl.core.model.kube.facts import Pod
 from pawl.core.model.kube.owners import HASH
 
@@ -179,7 +179,7 @@ def _place(sim: SchedulerSimulation, pod: Pod, surge: bool) -> tuple[str, str]:
 def _unschedulable_obstacle(key: str, why: str, count: int, *, serving: bool) -> Obstacle:
     pods = f"{count} of its pods" if count > 1 else "one of its pods"
     return Obstacle(
-        code="PAWL-W104",
+        code=Code.POD_UNSCHEDULABLE,
         workload=key,
         blocks_forever=True,
         message=f"{pods} cannot be scheduled once the old nodes are cordoned: {why}",

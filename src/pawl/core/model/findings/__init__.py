@@ -1,37 +1,18 @@
 """Findings: the problems that block an upgrade or that the operator should know about.
 
-Finding codes are stable, and a test requires each to be documented in docs/reference/findings.md.
-Every finding includes a remedy.
+`catalog` defines each kind of finding. Code refers to it by name, as in `Code.DISK_FULL`.
 """
 
 from __future__ import annotations
 
-import enum
-
 import msgspec
 from msgspec.structs import force_setattr
 
+from pawl.core.model.findings.catalog import Code
+from pawl.core.model.findings.entry import Severity, Trait
 from pawl.core.model.text import single_line
 
-
-class Severity(enum.StrEnum):
-    """The severity of a finding. A blocker prevents pawl from creating a plan. A warning is
-    displayed, and the operator accepts it by approving the plan."""
-
-    INFO = "info"
-    WARNING = "warning"
-    BLOCKER = "blocker"
-
-    @property
-    def rank(self) -> int:
-        """Return a sort key that puts the most severe findings first."""
-        return ("blocker", "warning", "info").index(self)
-
-    @property
-    def lowered(self) -> Severity:
-        """Return the next lower severity. It is used for findings that are waived or based on
-        outdated data."""
-        return Severity.WARNING if self is Severity.BLOCKER else Severity.INFO
+__all__ = ["Code", "Finding", "Location", "Severity", "Subject", "Trait", "finding"]
 
 
 class Subject(msgspec.Struct, frozen=True, order=True, omit_defaults=True):
@@ -121,6 +102,10 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
         names and text from cluster objects."""
         for name in ("subject", "message", "remedy", "where"):
             force_setattr(self, name, single_line(getattr(self, name)))
+        force_setattr(self, "code", str(self.code))  # The same type as in a stored plan.
+
+    def has(self, trait: Trait) -> bool:
+        return self.code in Code.having(trait)
 
     @property
     def is_blocking(self) -> bool:
@@ -148,21 +133,22 @@ def finding(
     code: str,
     subject: Subject | str,
     message: str,
-    remedy: str,
+    remedy: str | None = None,
     *,
     warn: bool = False,
     minor: str = "",
     where: Location | str = "",
 ) -> Finding:
-    """Create a finding that blocks the upgrade, or only a warning if `warn` is set. `code` is the
-    finding code without the "PAWL-" prefix."""
+    """Create a finding with the severity and, by default, the remedy from the catalog. `warn`
+    lowers a blocker to a warning."""
+    code = next(each for each in Code if each.endswith(code))
     return Finding(
-        code=f"PAWL-{code}",
-        severity=Severity.WARNING if warn else Severity.BLOCKER,
+        code=code,
+        severity=Severity.WARNING if warn else code.severity,
         subject=str(subject),
         about=subject if isinstance(subject, Subject) else Subject(),
         message=message,
-        remedy=remedy,
+        remedy=code.remedy if remedy is None else remedy,
         minor=minor,
         where=str(where),
         location=where if isinstance(where, Location) else msgspec.UNSET,

@@ -1,0 +1,117 @@
+"""The properties that the catalog records for each finding."""
+
+from __future__ import annotations
+
+import enum
+import functools
+import re
+from pathlib import Path
+from typing import NamedTuple, Self
+
+
+class Severity(enum.StrEnum):
+    """The severity of a finding. A blocker prevents pawl from creating a plan. A warning is
+    displayed, and the operator accepts it by approving the plan."""
+
+    INFO = "info"
+    WARNING = "warning"
+    BLOCKER = "blocker"
+
+    @property
+    def rank(self) -> int:
+        """Return a sort key that puts the most severe findings first."""
+        return ("blocker", "warning", "info").index(self)
+
+    @property
+    def lowered(self) -> Severity:
+        """Return the next lower severity. It is used for findings that are waived or based on
+        outdated data."""
+        return Severity.WARNING if self is Severity.BLOCKER else Severity.INFO
+
+
+class Trait(enum.Enum):
+    """A property that decides how pawl treats a finding."""
+
+    WAIVABLE = enum.auto()
+    """An operator may accept the risk. A finding that protects the run itself is not waivable."""
+    LOSES_DATA = enum.auto()
+    """A waiver lets a run delete pods or data permanently, so it must name its subject."""
+    UNREAD = enum.auto()
+    """A data source could not be read, so the result is incomplete (exit code 3)."""
+    RECOVERABLE = enum.auto()
+    """It often clears without help, so the preflight step of a run waits for it."""
+    LASTING = enum.auto()
+    """The warning also affects the next upgrade, so the report repeats it."""
+    LIMITS_ROLLBACK = enum.auto()
+    """A rollback is only best effort, which the report repeats."""
+    ROLLBACK_EFFECT = enum.auto()
+    """It describes an effect of a rollback, and not the cluster's readiness for it."""
+    PREVENTS_RESTART = enum.auto()
+    """A running component would not start again after a stop."""
+    REJECTED_SETTING = enum.auto()
+    """The release data lists a setting as unsupported, which a trial run may confirm."""
+    WORKLOAD = enum.auto()
+    """It comes from the analysis of the drains."""
+    AWAITED = enum.auto()
+    """It depends on current readiness or capacity, so a drain waits instead of pausing the run."""
+    STORAGE = enum.auto()
+    """It concerns the volumes of a pod, which are checked again before each eviction."""
+    ADVICE = enum.auto()
+    """It does not affect a plan, so only `pawl check workloads` reports it."""
+    INVENTORY = enum.auto()
+    """`pawl check inventory` reports it."""
+    API_CLIENT = enum.auto()
+    """It is the inventory's hint about an API client. A plan uses the scan's evidence instead."""
+
+
+class Text(NamedTuple):
+    """A finding's table in catalog.toml, which describes these fields."""
+
+    title: str
+    remedy: str
+    short_remedy: str = ""
+    description: str = ""
+    harm: str = ""
+
+
+@functools.cache
+def texts() -> dict[str, Text]:
+    """Return the text of each finding by name."""
+    import tomllib  # Imported lazily, because most commands report no finding.
+
+    tables = tomllib.loads(Path(__file__).with_name("catalog.toml").read_text(encoding="utf-8"))
+    return {name: Text(**table) for name, table in tables.items()}
+
+
+class Entry(enum.StrEnum):
+    """An entry of the catalog. It equals its published code, which plans and waivers store."""
+
+    severity: Severity
+    """The highest severity with which pawl reports the finding."""
+    traits: tuple[Trait, ...]
+
+    def __new__(cls, code: str, severity: Severity, *traits: Trait) -> Self:
+        entry = str.__new__(cls, code)
+        entry._value_, entry.severity, entry.traits = code, severity, traits
+        return entry
+
+    @classmethod
+    @functools.cache
+    def having(cls, trait: Trait) -> frozenset[Self]:
+        """Return the entries with a trait. A stored code that the catalog lacks is in no set."""
+        return frozenset(entry for entry in cls if trait in entry.traits)
+
+    @property
+    def text(self) -> Text:
+        return texts()[self.name]
+
+    @property
+    def remedy(self) -> str:
+        """The remedy that pawl prints, unless the check has a more specific one."""
+        return " ".join((self.text.short_remedy or self.text.remedy).split())
+
+    @property
+    def commands(self) -> tuple[str, ...]:
+        """The pawl commands that the finding's remedies name, such as "pawl run"."""
+        remedies = " ".join([*self.text.remedy.split(), self.remedy])
+        return tuple(dict.fromkeys(re.findall(r"`(pawl [^`]+)`", remedies)))
