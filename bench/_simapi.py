@@ -27,7 +27,7 @@ from pawl.core.ports.observer import ALL_PARTS
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.kube import SimKube
 from pawl.simulator.kubernetes.pods import TEMPLATE, Deployment, SimNode, SimPod
-from pawl.simulator.ports import SimObserver
+from pawl.simulator.observer import SimObserver
 from pawl.simulator.world import World
 
 HASH = "pod-template-hash"

@@ -24,7 +24,7 @@ from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
 from pawl.core.ports.observer import ALL_PARTS, Sample
 from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster
-from pawl.simulator.ports import SimObserver
+from pawl.simulator.observer import SimObserver
 from pawl.simulator.virtual import run_virtual
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))

@@ -18,7 +18,7 @@ from pawl.core.ports.hosts import OutOfServiceRecord
 from pawl.core.ports.observer import Sample
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.hosts import SimHosts
-from pawl.simulator.ports import SimObserver
+from pawl.simulator.observer import SimObserver
 from support.sim.clusters import prepare_node_upgrade
 from support.sim.harness import FULL_UPGRADE, build_plan, run_plan, virtual
 from support.sim.maintenance import cluster_with, hook

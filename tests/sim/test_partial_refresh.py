@@ -29,3 +29,41 @@ async def test_refresh_updates_only_the_requested_part(part: StatePart) -> None:
         "balancer": any(unread.source == "load balancer" for unread in after.unread),
     }
     assert {name for name in changed if changed[name]} == {part} - {"machines"}
+
+
+@virtual
+async def test_refresh_of_one_node_keeps_the_other_nodes() -> None:
+    cluster = SimCluster(workers=2, workloads=False)
+    observer = cluster.session().observer
+    before = await observer.observe()
+    for node in cluster.world.nodes.values():
+        node.unschedulable = True
+
+    after = await observer.refresh(before, parts=frozenset({"api"}), nodes=["worker-1"])
+
+    assert [n.name for n in after.nodes if n.unschedulable] == ["worker-1"]
+
+
+@virtual
+async def test_refresh_keeps_the_state_and_the_error_of_a_host_that_it_does_not_read() -> None:
+    cluster = SimCluster(workers=2, workloads=False)
+    world, observer = cluster.world, cluster.session().observer
+    world.power_off("worker-1")
+    before = await observer.observe()
+    world.boot("worker-1")
+    world.power_off("worker-2")
+
+    after = await observer.refresh(before, "cp-1")
+
+    assert [u.source for u in after.unread] == ["host worker-1"]
+    assert [h.name for h in after.hosts if not h.reachable] == ["worker-1"]
+
+
+@virtual
+async def test_refresh_keeps_what_only_a_full_observation_reads() -> None:
+    cluster = SimCluster(workers=1, workloads=False)
+    cluster.world.api_services["v1beta1.metrics.k8s.io"] = "MissingEndpoints"
+    observer = cluster.session().observer
+    before = await observer.observe()
+
+    assert (await observer.refresh(before)).unavailable_apis == before.unavailable_apis != ()

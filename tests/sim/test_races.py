@@ -26,7 +26,7 @@ from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
 from pawl.core.ports.kube import EvictionResult, Pod
-from pawl.simulator import ports
+from pawl.simulator import observer
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.world import World
@@ -154,7 +154,7 @@ async def test_observation_from_before_a_step_completed_does_not_restart_it() ->
     """A full poll of a thousand machines takes seconds, so a step can complete during the poll."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(state_cache, "FULL_INTERVAL_SECONDS", 0.0)
-        patch.setattr(ports, "OBSERVE", 4.0)
+        patch.setattr(observer, "OBSERVE", 4.0)
         cluster, plan = five_workers()
         cluster.world.slow_reads = True
         result = await run_plan(cluster, plan)

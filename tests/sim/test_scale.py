@@ -38,7 +38,8 @@ from pawl.core.ports.shared_call import SharedCall
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.kube import SimKube
 from pawl.simulator.kubernetes.pods import Deployment
-from pawl.simulator.ports import SimObserver, SimWorkloads
+from pawl.simulator.observer import SimObserver
+from pawl.simulator.ports import SimWorkloads
 from support.groups import replacing
 from support.sim.clusters import FAST_POLICY, prepare_node_upgrade, with_deployments
 from support.sim.harness import build_plan, run_plan, virtual

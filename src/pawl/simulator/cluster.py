@@ -46,6 +46,7 @@ from pawl.simulator.kubernetes.pods import Deployment, SimNode
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.kubernetes.temporary_changes import SimTemporaryChanges
 from pawl.simulator.machine import SimHost
+from pawl.simulator.observer import SimObserver
 from pawl.simulator.process import PawlProcess
 from pawl.simulator.virtual import EPOCH
 from pawl.simulator.world import LOAD_BALANCER, BalancerEntry, World
@@ -96,7 +97,7 @@ class SimSession(CompatibleCluster):
         self.journal = journal
         self.own_plans: set[str] = set()
         self.clock = ports.SimClock(self.process)
-        self.observer = ports.SimObserver(self.process)
+        self.observer = SimObserver(self.process)
         self.hosts = hosts.SimHosts(self.process)
         kubeadm = config.layout.supports.kubeadm_phases
         self.runtime = hosts.SimRuntime(self.process, self.hosts, packages=kubeadm)

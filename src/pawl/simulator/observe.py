@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Literal
 
 from msgspec.structs import replace
@@ -20,7 +20,6 @@ from pawl.core.model.facts.cluster import (
     Node,
     Unread,
 )
-from pawl.core.model.facts.indexed import indexed
 from pawl.core.model.facts.workloads import DisruptionBudget, Workload
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.version import Minor
@@ -45,34 +44,6 @@ def snapshot(
             state = replace(state, unavailable_apis=apis)
             state = replace(state, budgets=_budgets(world), workloads=_workloads(world))
         return state
-
-
-def with_workers(
-    world: World,
-    clock_offset: float,
-    state: ClusterState,
-    hosts: Collection[str],
-    nodes: Collection[str],
-) -> ClusterState | None:
-    """Return the state with only these hosts and nodes read again, or None if that needs a
-    snapshot, because one of them is new, gone or unreadable, or is not a worker."""
-    if world.silent or not all(map(state.is_worker, (*hosts, *nodes))):
-        return None
-    all_hosts, all_nodes = indexed(state, "hosts"), state.node_index
-    for name in hosts:
-        known = state.host(name)
-        if not (known and known.reachable and name in world.hosts and world.hosts[name].up):
-            return None
-        all_hosts = all_hosts.with_item(observe_host(world, name, clock_offset))
-        if (node := state.node_on(name)) and node.name in world.nodes:
-            proxy = _node(world, node.name, node.pods).kube_proxy
-            all_nodes = all_nodes.with_item(replace(node, kube_proxy=proxy))
-    for name in nodes:
-        node = state.node(name)
-        if not (node and name in world.nodes and any(map(world.api_ready, world.hosts))):
-            return None
-        all_nodes = all_nodes.with_item(_node(world, name, node.pods))
-    return replace(state, taken_at=world.now + clock_offset, hosts=all_hosts, nodes=all_nodes)
 
 
 def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> ClusterState:
@@ -113,7 +84,7 @@ def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> C
         ),
         nodes=()
         if "nodes" in world.silent
-        else tuple(_node(world, name, len(pods[name])) for name in sorted(world.nodes)),
+        else tuple(observe_node(world, name, len(pods[name])) for name in sorted(world.nodes)),
         balancer=_balancer(world),
         groups=()
         if "machines" in world.silent
@@ -269,7 +240,7 @@ def _controller(world: World, name: str, component: str) -> Controller:
     )
 
 
-def _node(world: World, name: str, pods: int) -> Node:
+def observe_node(world: World, name: str, pods: int) -> Node:
     node = world.nodes[name]
     ready = world.pods.ready(node)
     return Node(

@@ -7,15 +7,14 @@ has the same effect as the real adapter.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection
 from pathlib import Path
 from typing import IO
 
 import msgspec
 
 from pawl.core.model.errors import CheckExpired, StepFailed, Temporary, Unreachable
-from pawl.core.model.facts.cluster import BalancerMember, ClusterState, EtcdMember, Host, Unread
-from pawl.core.model.facts.indexed import indexed
+from pawl.core.model.facts.cluster import BalancerMember
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.kube.storage import StorageItem
 from pawl.core.model.version import Minor, Version
@@ -23,27 +22,14 @@ from pawl.core.ports.artifacts import Artifact, ArtifactFile, ProgressCallback, 
 from pawl.core.ports.etcd import Hash, MemberRevision, Snapshot
 from pawl.core.ports.hosts import CHECK_TTL_SECONDS
 from pawl.core.ports.lease import LeaseRecord
-from pawl.core.ports.observer import ALL_PARTS, SOURCE_PARTS, Sample, StatePart
 from pawl.simulator import watchdog
 from pawl.simulator.kubernetes.workloads import workload_facts
 from pawl.simulator.machine import SimHost
-from pawl.simulator.observe import snapshot, with_workers
+from pawl.simulator.observe import snapshot
 from pawl.simulator.process import API, SSH, SimPort
 from pawl.simulator.world import BalancerEntry, World
 
 SNAPSHOT_BYTES = 20_000_000
-OBSERVE = 0.3
-REFRESH = 0.1
-CONNECT_TIMEOUT_SECONDS = 5.0
-"""The time until a client gives up on a machine that is powered off."""
-_FIELDS: dict[StatePart, str] = {
-    "machines": "groups",
-    "etcd": "members",
-    "api": "api_servers",
-    "nodes": "nodes",
-    "balancer": "balancer",
-}
-"""The field of `ClusterState` that each part updates."""
 
 
 class SimClock(SimPort):
@@ -52,143 +38,6 @@ class SimClock(SimPort):
 
     async def sleep(self, seconds: float) -> None:
         await self._process.spend(max(0.0, seconds))
-
-
-class SimObserver(SimPort):
-    async def observe(
-        self, known: ClusterState | None = None, sample: Sample | None = None
-    ) -> ClusterState:
-        state = await self._observe_for(OBSERVE, self._snapshot)
-        if known is None or sample is None:
-            return state
-        stale = {h.name: h for h in known.hosts if h.name not in sample.hosts and not h.group}
-        sources = {f"host {name}" for name, host in stale.items() if host.reachable}
-        return msgspec.structs.replace(
-            state,
-            hosts=tuple(stale.get(h.name, h) for h in state.hosts),
-            unread=tuple(u for u in state.unread if u.source not in sources),
-        )
-
-    def _snapshot(self, reuse: Mapping[str, Host] | None = None) -> ClusterState:
-        return _readable_state(snapshot(self._process.world, self._process.clock.offset, reuse))
-
-    async def _observe_for(self, seconds: float, read: Callable[[], ClusterState]) -> ClusterState:
-        """Simulate a read of the cluster state that takes `seconds`.
-
-        Returns the state at the end of that time, or at its start if `slow_reads` is set.
-        """
-        process = self._process
-        world = process.world
-        if not world.slow_reads:
-            await process.spend(seconds)
-            return read()
-        world.advance()
-        state = read()
-        await process.spend(seconds)
-        return state
-
-    async def refresh(
-        self,
-        state: ClusterState,
-        *hosts: str,
-        parts: frozenset[StatePart] = ALL_PARTS,
-        nodes: Collection[str] | None = None,
-    ) -> ClusterState:
-        """Read the requested hosts and parts again. The other hosts and parts keep their values.
-
-        Unlike `LiveObserver`, it can update all nodes if `nodes` names only some, and it always
-        updates the machines of a group.
-        """
-        world, offset = self._process.world, self._process.clock.offset
-
-        def read() -> ClusterState:
-            is_scoped = (hosts or nodes) and parts <= {"startup"}
-            scoped = with_workers(world, offset, state, hosts, nodes or ()) if is_scoped else None
-            if scoped:
-                return scoped
-            requested = parts | frozenset[StatePart]({"nodes"}) if nodes else parts
-            return _with_stale_parts(self._refreshed(state, hosts), state, requested)
-
-        fresh = await self._observe_for(REFRESH, read)
-        if nodes or parts & {"api", "nodes"}:
-            await self._process.hang()
-        elif "etcd" in parts and any(not world.hosts[m].up for m in world.etcd.members):
-            await self._process.spend(CONNECT_TIMEOUT_SECONDS)
-        if "startup" in parts:
-            return fresh
-        all_hosts = indexed(fresh, "hosts")
-        for name in {*hosts, *(node.host for node in map(state.node, hosts) if node)}:
-            if (known := state.host(name)) and (host := fresh.host(name)):
-                with_cached_fields = msgspec.structs.replace(
-                    host,
-                    disk_free=known.disk_free,
-                    certificates=known.certificates,
-                    awaits_reboot=known.awaits_reboot and host.awaits_reboot,
-                    boot_problems=known.boot_problems,
-                )
-                all_hosts = all_hosts.with_item(with_cached_fields)
-        return msgspec.structs.replace(fresh, hosts=all_hosts)
-
-    def _refreshed(self, state: ClusterState, hosts: Collection[str]) -> ClusterState:
-        # The state of a machine in a group comes from the API, so it is always current.
-        refreshed = {*hosts, *(h.name for h in state.hosts if h.group)}
-        refreshed |= {n.host for n in state.nodes if n.name in refreshed}
-        fresh = self._snapshot({h.name: h for h in state.hosts if h.name not in refreshed})
-        previous_controllers = {(c.component, c.host): c for c in state.controllers}
-        return msgspec.structs.replace(
-            fresh,
-            budgets=state.budgets,
-            add_ons=state.add_ons,
-            kubeadm=state.kubeadm,
-            workloads=state.workloads,
-            controllers=tuple(
-                c if c.host in refreshed else previous_controllers.get((c.component, c.host), c)
-                for c in fresh.controllers
-            ),
-        )
-
-
-def _with_stale_parts(
-    fresh: ClusterState, previous: ClusterState, requested: frozenset[StatePart]
-) -> ClusterState:
-    """Return `fresh` with the previous values and read errors of the parts that were not read."""
-    sources = tuple(source for source, part in SOURCE_PARTS.items() if part not in requested)
-    values = {name: getattr(previous, name) for p, name in _FIELDS.items() if p not in requested}
-    if "nodes" not in requested:  # The version of kube-proxy is read from the node's host.
-        values["nodes"] = tuple(
-            msgspec.structs.replace(node, kube_proxy=(fresh.node(node.name) or node).kube_proxy)
-            for node in previous.nodes
-        )
-    unread = (
-        *(u for u in fresh.unread if not u.source.startswith(sources)),
-        *(u for u in previous.unread if u.source.startswith(sources)),
-    )
-    return msgspec.structs.replace(fresh, unread=unread, **values)
-
-
-def _unlisted(member: EtcdMember) -> EtcdMember:
-    """Return what an endpoint reports if there is no member list to compare it with."""
-    if member.endpoint == "foreign":
-        member = msgspec.structs.replace(member, endpoint="", cluster_id="c2")
-    return msgspec.structs.replace(member, member_id="")
-
-
-def _readable_state(state: ClusterState) -> ClusterState:
-    """Remove what cannot be read from a cluster state: etcd's member list without quorum, and the
-    nodes and add-ons without a ready API server."""
-    if state.members and not any(member.healthy for member in state.members):
-        endpoints = tuple(map(_unlisted, state.members))
-        has_response = any(member.version for member in endpoints)
-        listing = Unread(
-            source="etcd member list",
-            why="etcd may have lost quorum",
-            endpoints=endpoints if has_response else (),
-        )
-        state = msgspec.structs.replace(state, members=(), unread=(*state.unread, listing))
-    if not state.api_servers or any(server.ready for server in state.api_servers):
-        return state
-    unread = (*state.unread, Unread(source="nodes", why="connection refused"))
-    return msgspec.structs.replace(state, nodes=(), add_ons=(), unread=unread)
 
 
 def require_recent_check(world: World, host: SimHost, since: float | None) -> None:

@@ -28,7 +28,7 @@ from pawl.infra.aws.driver import AsgDriver
 from pawl.infra.aws.targets import TargetGroup
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.hosts import BALANCER
-from pawl.simulator.ports import SimObserver
+from pawl.simulator.observer import SimObserver
 from pawl.simulator.process import PawlProcess
 from pawl.simulator.world import BalancerEntry, World
 

@@ -27,7 +27,7 @@ from pawl.core.ports.lock import LocalLock, LockRecord
 from pawl.core.ports.observer import Sample
 from pawl.simulator.cluster import SimLock, SimSession
 from pawl.simulator.journal import MemoryJournal
-from pawl.simulator.ports import SimObserver
+from pawl.simulator.observer import SimObserver
 from pawl.simulator.process import PawlProcess
 from pawl.simulator.storage import WorldFile
 from pawl.simulator.world import World
@@ -44,6 +44,8 @@ SIMULATED_ATTRIBUTES = (
 IN_MEMORY_WORLD: ContextVar[World | None] = ContextVar("world", default=None)
 """A simulated cluster that sessions use instead of the file. Unlike the file, it keeps scheduled
 events and injected faults between the commands of a test."""
+SESSION_FACTORY: ContextVar[Callable[..., SimSession]] = ContextVar("factory", default=SimSession)
+"""Creates the simulated ports. A test replaces it to inject faults that only pawl observes."""
 
 
 class SimulatedSession(Session):
@@ -68,7 +70,8 @@ class SimulatedSession(Session):
 
     def _connect(self, world: World) -> SimSession:
         _require_simulated_hosts(self.config, self.path, world)
-        simulated = SimSession(world, self.config, MemoryJournal(), SimLock(), "pawl")
+        create = SESSION_FACTORY.get()
+        simulated = create(world, self.config, MemoryJournal(), SimLock(), "pawl")
         simulated.process.clock = world.clock  # loading the file moves this clock
         vars(self).update({name: getattr(simulated, name) for name in SIMULATED_ATTRIBUTES})
         return simulated

@@ -13,15 +13,6 @@ StatePart = Literal["machines", "etcd", "api", "nodes", "balancer", "startup"]
 addition to specific hosts. `startup` rereads the free disk space, certificates and other files that
 those hosts need at startup, which are otherwise reused from the last observation."""
 ALL_PARTS: frozenset[StatePart] = frozenset({"machines", "etcd", "api", "nodes", "balancer"})
-SOURCE_PARTS: dict[str, StatePart] = {
-    "machines": "machines",
-    "etcd": "etcd",
-    "kube-apiserver": "api",
-    "load balancer": "balancer",
-    "nodes": "nodes",
-}
-"""Maps the prefix of an `Unread.source` to the part of the cluster state that the source provides.
-A partial refresh keeps the earlier errors of the parts that it does not read."""
 
 
 class Sample(NamedTuple):

@@ -200,7 +200,7 @@ class KubeReader:
             return None
         (node,) = _nodes([found], {known.name: known.pods}, [host])
         is_same = (node.uid, node.host) == (known.uid, known.host) and not node.unmanaged_kind
-        return msgspec.structs.replace(node, kube_proxy=known.kube_proxy) if is_same else None
+        return node if is_same else None
 
     async def _refresh(
         self,

@@ -14,12 +14,6 @@ from pawl.core.model.facts.cluster import Controller, Host, Node
 from pawl.core.model.facts.lease_identity import belongs_to, names_of
 
 
-def leaders_in(controllers: Sequence[Controller]) -> dict[str, str]:
-    """Return the host of the current leader of each leader-elected component, such as
-    kube-scheduler, based on an earlier observation."""
-    return {c.component: c.host for c in controllers if c.leader}
-
-
 def controllers_of(
     hosts: Sequence[Host], leases: Mapping[str, str], nodes: Sequence[Node] = ()
 ) -> tuple[Controller, ...]:

@@ -33,7 +33,7 @@ from pawl.core.adapters.kube.lease import ApiLease
 from pawl.core.adapters.kube.port import ApiKube
 from pawl.core.adapters.kube.reader import KubeFacts, KubeReader
 from pawl.core.adapters.observer import without_ssh
-from pawl.core.adapters.observer.controllers import controllers_of, leaders_in
+from pawl.core.adapters.observer.controllers import controllers_of
 from pawl.core.kubeconfig.credential import CredentialsUnavailable
 from pawl.core.model.errors import InspectionFailed, PawlError
 from pawl.core.model.facts.add_ons import add_on_workloads, unit_add_ons
@@ -48,13 +48,13 @@ from pawl.core.model.facts.cluster import (
     Unread,
 )
 from pawl.core.model.facts.groups import Group, GroupProgress
-from pawl.core.model.facts.indexed import indexed
 from pawl.core.model.kube.api_objects import NamespacePart, NodePart
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.machines import ApiWorker, HostConfig, UnlistedHost
 from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.clock import Clock
-from pawl.core.ports.observer import ALL_PARTS, SOURCE_PARTS, Sample, StatePart
+from pawl.core.ports.observer import ALL_PARTS, Sample, StatePart
+from pawl.core.ports.refresh import Reading, refresh, with_proxy_versions
 from pawl.core.ports.shared_call import SharedCall
 
 T = TypeVar("T")
@@ -166,7 +166,7 @@ class LiveObserver:
             members=members,
             api_servers=apis,
             controllers=controllers_of(hosts, kube.leases, kube.nodes),
-            nodes=_with_hosts(kube.nodes, hosts),
+            nodes=with_proxy_versions(kube.nodes, hosts),
             unmanaged_nodes=tuple(n for n in kube.nodes if n.unmanaged_kind),
             balancer=balancer,
             groups=groups,
@@ -186,110 +186,69 @@ class LiveObserver:
         parts: frozenset[StatePart] = ALL_PARTS,
         nodes: Collection[str] | None = None,
     ) -> ClusterState:
-        """Return the cluster state with the given hosts and parts, such as etcd or the nodes, read
-        again. Earlier read errors are kept for everything that was not read again."""
-        is_scoped = bool(hosts or nodes)
-        if nodes is not None and "nodes" not in parts:
-            updated = await self._refresh_nodes(state, nodes)
-            state, nodes = updated or state, None
-            parts = parts if updated else parts | {"nodes"}
-        workers = self._known_workers(state, hosts) if is_scoped and parts <= {"startup"} else None
-        if workers is not None:
-            return await self._refresh_workers(state, workers, full="startup" in parts)
+        return await refresh(self, state, hosts, parts, nodes)
+
+    async def read_parts(
+        self,
+        state: ClusterState,
+        hosts: Collection[str],
+        parts: frozenset[StatePart],
+        nodes: Collection[str] | None,
+    ) -> Reading:
         taken_at = self._clock.now()
         failures: list[Unread] = []
         is_indirect = "api" in parts and not self._config.api.direct
         if is_indirect:
             parts |= {"nodes"}
-        groups = await self._read_groups(failures) if "machines" in parts else state.groups
+        groups = await self._read_groups(failures) if "machines" in parts else ()
         known = self._inventory.all()
-        names = {h.name for h in known}
-        requested = {*hosts, *(n.host for n in state.nodes if n.name in hosts)}
         previous = {h.name: h for h in state.hosts}
-        to_read = _due_hosts(known, requested, previous)
-        read, etcd, apis, kube, balancer = await asyncio.gather(
+        to_read = _due_hosts(known, hosts, previous)
+        read, (members, etcd_unread), apis, kube, balancer = await asyncio.gather(
             self._read_hosts(to_read, failures, previous, full="startup" in parts),
-            self._read_etcd() if "etcd" in parts else _unchanged((state.members, ())),
+            self._read_etcd() if "etcd" in parts else _unchanged(((), ())),
             self._api_servers(failures) if "api" in parts else _unchanged(state.api_servers),
             self._kube.refresh(known, state, nodes) if "nodes" in parts else _unchanged(None),
-            self._read_balancer(failures) if "balancer" in parts else _unchanged(state.balancer),
+            self._read_balancer(failures) if "balancer" in parts else _unchanged(()),
         )
         fresh = {h.name: h for h in read}
         merged = tuple((fresh.get(h.name) or previous[h.name]) for h in known)
-        if kube is not None:
+        if kube is None:
+            kube = KubeFacts()
+        else:
             merged = await self._with_node_facts(merged, kube, failures)
         if is_indirect:
             apis = await self._indirect_api_servers(merged, failures)
-        members, etcd_unread = etcd
-        all_nodes, leases, kube_unread = (
-            (kube.nodes, kube.leases, kube.unread)
-            if kube is not None
-            else (state.nodes, leaders_in(state.controllers), ())
-        )
-        return msgspec.structs.replace(
-            state,
+        found = ClusterState(
+            cluster=state.cluster,
             taken_at=taken_at,
             hosts=merged,
             members=members,
             api_servers=apis,
-            controllers=controllers_of(merged, leases, all_nodes),
-            nodes=_with_hosts(all_nodes, merged),
+            controllers=controllers_of(merged, kube.leases, kube.nodes),
+            nodes=kube.nodes,
             balancer=balancer,
             groups=groups,
-            progress=await self._read_progress(state, apis)
-            if "machines" in parts
-            else state.progress,
-            unread=(
-                *(u for u in state.unread if _still_unread(u, parts, names - fresh.keys())),
-                *failures,
-                *etcd_unread,
-                *kube_unread,
-            ),
+            progress=await self._read_progress(state, apis) if "machines" in parts else (),
+            unread=(*failures, *etcd_unread, *kube.unread),
         )
+        return Reading(found, parts, {h.name for h in known} - fresh.keys())
 
-    async def _refresh_nodes(
-        self, state: ClusterState, names: Collection[str]
+    async def read_node(self, known: Node) -> Node | None:
+        host = self._inventory.get(known.host)
+        return await self._kube.read_node(known, host) if host else None
+
+    async def read_workers(
+        self, state: ClusterState, names: Sequence[str], *, full: bool
     ) -> ClusterState | None:
-        """Return the state with these nodes read again, or None if all nodes must be listed."""
-        for known in map(state.node, names):
-            if known is None or (host := self._inventory.get(known.host)) is None:
-                return None
-            try:
-                node = await self._kube.read_node(known, host)
-            except PawlError as error:  # This has the same result as a failed list.
-                unread = (*state.unread, Unread(source="nodes", why=str(error)))
-                return msgspec.structs.replace(state, nodes=(), unread=unread)
-            if node is None or any(u.source == "nodes" for u in state.unread):
-                return None
-            state = msgspec.structs.replace(state, nodes=state.node_index.with_item(node))
-        return state
-
-    def _known_workers(self, state: ClusterState, names: Sequence[str]) -> list[HostConfig] | None:
-        """Return the named hosts, or None unless all of them are workers that the state has."""
-        workers = []
-        for name in dict.fromkeys(names):
-            host, node = self._inventory.get(name), state.node(name)
-            if not (host and state.host(name) and state.is_worker(name)):
-                return None
-            if node and node.host != name:  # The name refers to two hosts.
-                return None
-            workers.append(host)
-        return workers
-
-    async def _refresh_workers(
-        self, state: ClusterState, workers: Sequence[HostConfig], *, full: bool
-    ) -> ClusterState:
-        """Read workers again, without rebuilding the state of the other hosts and nodes."""
-        taken_at, sources = self._clock.now(), {f"host {h.name}" for h in workers}
-        unread = [u for u in state.unread if u.source not in sources]
-        previous = {h.name: found for h in workers if (found := state.host(h.name))}
-        hosts, nodes = indexed(state, "hosts"), state.node_index
-        for host in await self._read_hosts(workers, unread, previous, full=full):
-            hosts = hosts.with_item(host)
-            if node := nodes.find("host", host.name):
-                nodes = nodes.with_item(*_with_hosts([node], [host]))
-        return msgspec.structs.replace(
-            state, taken_at=taken_at, hosts=hosts, nodes=nodes, unread=tuple(unread)
+        workers = [host for name in names if (host := self._inventory.get(name))]
+        if len(workers) < len(names):
+            return None
+        taken_at, unread = self._clock.now(), list[Unread]()
+        previous = {name: found for name in names if (found := state.host(name))}
+        hosts = await self._read_hosts(workers, unread, previous, full=full)
+        return ClusterState(
+            cluster=state.cluster, taken_at=taken_at, hosts=hosts, unread=tuple(unread)
         )
 
     async def _read_kubeadm(self) -> KubeadmState | None:
@@ -490,44 +449,10 @@ async def _unchanged(value: T) -> T:
     return value
 
 
-_SOURCES: dict[str, StatePart] = {
-    **SOURCE_PARTS,
-    without_ssh.MIRROR_PODS: "nodes",
-    "leases in kube-system": "nodes",
-}
-"""Sources without a part (pods, PDBs, workloads and webhooks) are read only by `observe`."""
-
-
-def _still_unread(
-    unread: Unread, parts: frozenset[StatePart], skipped_hosts: Collection[str]
-) -> bool:
-    """Return whether an earlier read error still applies, because a partial refresh of the cluster
-    state did not query that data source again."""
-    if unread.source.startswith("host "):
-        return unread.source.removeprefix("host ") in skipped_hosts
-    for prefix, part in _SOURCES.items():
-        if unread.source.startswith(prefix):
-            return part not in parts
-    return True
-
-
 def api_urls(config: Config, inventory: Inventory) -> list[str]:
     """Return the URL of each API server, as fallbacks for when the load balancer is down."""
     hosts = inventory.with_role("control-plane") if config.api.direct else ()
     return [api_server_url(h, config.api.port) for h in hosts]
-
-
-def _with_hosts(nodes: Sequence[Node], hosts: Sequence[Host]) -> tuple[Node, ...]:
-    """Return the nodes that pawl upgrades, with the kube-proxy version read from their hosts.
-
-    The API does not provide it: Node.status.nodeInfo.kubeProxyVersion is empty since 1.33.
-    """
-    proxies = {h.name: h.component("kube-proxy").running_version or None for h in hosts}
-    return tuple(
-        msgspec.structs.replace(n, kube_proxy=proxies.get(n.host)) if n.host else n
-        for n in nodes
-        if not n.unmanaged_kind
-    )
 
 
 __all__ = ["KubeFacts", "LiveObserver", "api_urls"]

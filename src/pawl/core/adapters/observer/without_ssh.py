@@ -14,8 +14,7 @@ from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import ApiServer, Host, Node, Unread
 from pawl.core.model.kube.api_objects import NodePart
 from pawl.core.model.settings.machines import GroupHost, UnlistedHost
-
-MIRROR_PODS = "mirror pods"
+from pawl.core.ports.refresh import MIRROR_PODS
 
 
 def hosts_from_nodes(nodes: Sequence[NodePart], servers: Collection[str]) -> list[UnlistedHost]:
