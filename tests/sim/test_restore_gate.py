@@ -12,6 +12,8 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.snapshots import etcd_restore
+from pawl.app.snapshots.attempt import Attempt
+from pawl.app.snapshots.preparation import PreparedRestore
 from pawl.core.adapters.hosts.connection import RemoteResult
 from pawl.core.model.errors import Fenced, StepFailed
 from pawl.core.planning.rollback.restore import Member, Restore
@@ -42,8 +44,8 @@ class Case:
         )
         restore = Restore(sha256="", size=0, at=0.0, bump=0, members=members)
         snapshot: Any = SimpleNamespace(file=file, database=None)
-        attempt = etcd_restore.Attempt(restore=restore, warnings=())
-        prepared = etcd_restore.PreparedRestore(snapshot=snapshot, state=state, attempt=attempt)
+        attempt = Attempt(restore=restore, warnings=())
+        prepared = PreparedRestore(snapshot=snapshot, state=state, attempt=attempt)
         with pytest.raises((Crash, Fenced, StepFailed)):
             await etcd_restore.run(session, prepared, lambda _: None)
 

@@ -27,7 +27,9 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from pawl.app.snapshots.etcd_restore import Attempt, prepare, roll_back
+from pawl.app.snapshots.attempt import Attempt
+from pawl.app.snapshots.etcd_restore import roll_back
+from pawl.app.snapshots.preparation import prepare
 from pawl.app.wiring import open_session
 from pawl.core.model.errors import Refused, StepFailed
 from pawl.core.model.events import Backup, BackupRecord

@@ -1,4 +1,4 @@
-"""Inspect a snapshot and the etcd data that it would replace. etcd and the API may be down."""
+"""Save and inspect snapshots, and inspect the etcd data that a restore would replace."""
 
 from __future__ import annotations
 
@@ -8,19 +8,22 @@ import mmap
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
 
+from pawl.app.snapshots.progress import Report, with_progress
 from pawl.core.adapters.etcd.database import Database, read_database
 from pawl.core.adapters.etcd.snapshot import verified_checksum
 from pawl.core.kubeconfig.context import current_context
 from pawl.core.model.durations import format_duration
-from pawl.core.model.errors import Refused, StepFailed, Unreachable
+from pawl.core.model.errors import ConfigError, Refused, StepFailed, Unreachable
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.text import single_line
 from pawl.core.planning.rollback.restore import Member
-from pawl.core.ports.etcd import Etcd
+from pawl.core.ports.etcd import Etcd, Snapshot
 
 if TYPE_CHECKING:
     from pawl.app.session.complete import Session
@@ -66,6 +69,22 @@ class SnapshotInfo(msgspec.Struct, frozen=True, kw_only=True):
             f"  kube-system UID: {min(self.uids, default='unknown')}\n"
             f"  etcd members: {single_line(', '.join(self.database.peer_urls))}"
         )
+
+
+async def save(session: Session, directory: Path | None, report: Report) -> Snapshot:
+    """Save a snapshot from a healthy member, preferably a follower, and verify its checksum."""
+    config, etcd = session.config, session.etcd
+    if directory is None and not config.backup.directory:
+        raise ConfigError(str(session.path), ["backup.directory: is missing; or pass --directory"])
+    directory = directory or session.path.parent / config.backup.directory
+    empty = ClusterState(cluster=config.cluster, taken_at=0.0)
+    state = await session.observer.refresh(empty, parts=frozenset({"etcd", "machines"}))
+    healthy = sorted((m for m in state.voters if m.healthy), key=lambda m: (m.leader, m.host))
+    if not healthy:
+        raise Unreachable("No etcd member is healthy. Run `pawl status` for details.")
+    host, name = healthy[0].host, f"{config.cluster}-manual"
+    download = partial(etcd.snapshot, host, directory.resolve(), name)
+    return await with_progress(report, f"Saving a snapshot from {host}", download)
 
 
 async def read_snapshot(file: Path, now: float) -> SnapshotInfo:

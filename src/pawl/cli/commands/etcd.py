@@ -12,8 +12,9 @@ import msgspec
 from cyclopts import App, Parameter
 
 from pawl.app import wiring
-from pawl.app.snapshots import etcd_restore
-from pawl.app.snapshots.etcd_restore import PreparedRestore, RestoreResult
+from pawl.app.snapshots import etcd_data, etcd_restore, preparation, verification
+from pawl.app.snapshots.etcd_restore import RestoreResult
+from pawl.app.snapshots.preparation import PreparedRestore
 from pawl.cli import exit_codes, tabular
 from pawl.cli.options import ConfigFile, Output
 from pawl.core.model.errors import Refused
@@ -41,7 +42,7 @@ async def snapshot(
         The directory for the snapshot. Defaults to `backup.directory` in pawl.yaml.
     """
     async with wiring.open_session(config) as session:
-        saved = await etcd_restore.save(session, directory, _report)
+        saved = await etcd_data.save(session, directory, _report)
     if output != "table":
         print(tabular.document(msgspec.to_builtins(saved, enc_hook=str), output), end="")
     else:
@@ -92,7 +93,7 @@ def restore(
     allow_other_cluster
         Restore the snapshot even if it appears to belong to another cluster.
     """
-    prepare = partial(etcd_restore.prepare, finish=finish, other_cluster=allow_other_cluster)
+    prepare = partial(preparation.prepare, finish=finish, other_cluster=allow_other_cluster)
 
     async def preview() -> PreparedRestore:
         async with wiring.open_session(config) as session:
@@ -113,7 +114,7 @@ def restore(
         if shown:  # the prompt runs outside the event loop, which would swallow Ctrl-C
             _confirm(shown)
         result = asyncio.run(execute(shown))
-    except etcd_restore.ManualRestore as manual:
+    except preparation.ManualRestore as manual:
         _report(f"Restore the snapshot manually. {manual.procedure}")
         raise
     return print_restore(result, output, finish=finish)
@@ -154,7 +155,7 @@ async def verify(
         The `--initial-cluster-token` of the restore, to verify the member IDs as well.
     """
     async with wiring.open_session(config) as session:
-        revisions = await etcd_restore.verify(session, revision, token, _report)
+        revisions = await verification.verify(session, revision, token, _report)
     if output != "table":
         print(tabular.document({"revisions": revisions}, output), end="")
     else:
