@@ -364,7 +364,7 @@ async def test_crash_loop_after_finalization_is_one_outage_that_points_at_finali
     assert "`pawl run`" in report.incidents[-1].detail
     resume(cluster)
     assert f"began was {listener.step}." in (await run_plan(cluster, plan)).why
-    old, new = (i for i in incidents(cluster.journal.events(RUN)) if i.kind == "pause")
+    old, new = (i for i in incidents(plan, cluster.journal.events(RUN)) if i.kind == "pause")
     assert ("`pawl" in old.detail, "`pawl" in new.detail, APP in old.detail) == (False, True, True)
 
 

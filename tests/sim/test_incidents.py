@@ -221,7 +221,8 @@ def test_wait_for_a_window_does_not_extend_a_health_wait(
         Waiting(at=healthy_at, run=RUN, step="a", why="The window is closed."),
         StepStarted(at=3600.0, run=RUN, step="a", attempt=1),
     ]
-    assert [incident.until for incident in incidents(events)] == expected
+    plan = build_plan(SimCluster(workers=1), Target(kubernetes="1.36.1"))
+    assert [incident.until for incident in incidents(plan, events)] == expected
 
 
 @virtual

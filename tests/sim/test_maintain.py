@@ -80,12 +80,13 @@ async def test_control_plane_node_leaves_service_before_it_reboots() -> None:
         seen.append((world.etcd.leader != "cp-1", world.balancer["cp-1"].admin, up))
 
     cluster.world.on("after", "reboot", "cp-1", observe)
-    result = await run_plan(cluster, build_plan(cluster, REBOOT))
+    reboots = build_plan(cluster, REBOOT)
+    result = await run_plan(cluster, reboots)
     assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert seen == [(True, "drain", [])]
     assert targets(cluster, "reboot")[:3] == ["cp-2", "cp-3", "cp-1"]
     assert len(targets(cluster, "move-leader")) == 1
-    assert incidents(cluster.journal.events(RUN)) == []
+    assert incidents(reboots, cluster.journal.events(RUN)) == []
 
 
 @virtual

@@ -16,6 +16,7 @@ from pawl.app.rollbacks.history import History, journal_run, read_history
 from pawl.app.rollbacks.planning import is_readable, plan_for_target
 from pawl.app.rollbacks.restore import (
     Restore,
+    follows_canary,
     must_revert_first,
     prepare_restore,
     restorable_snapshots,
@@ -29,10 +30,11 @@ from pawl.core.model.plan import Origin, Plan, Target
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.run_state import ENDED, resume_command
 from pawl.core.model.upgrade_record import UpgradeRecord
-from pawl.core.model.version import Minor, Version
+from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.planning import early_emulation
 from pawl.core.planning.downgrade import reverts_finalization
 from pawl.core.planning.draft import Draft
+from pawl.core.planning.hops import hop_of
 from pawl.core.planning.node_selection import validate_selected_nodes
 from pawl.core.planning.rollback import manual_repair
 from pawl.core.planning.rollback.caveats import unknown_history
@@ -41,7 +43,7 @@ from pawl.core.planning.rollback.target import RollbackRequest, choose_target, p
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.ports.lock import check_free
 from pawl.core.release_data.rows import latest_patches_by_minor
-from pawl.core.rules import canary, etcd
+from pawl.core.rules import etcd
 from pawl.core.rules.down_components import has_outage, with_unlisted_members
 from pawl.core.rules.excluded_workers import workers_of
 from pawl.core.rules.rollback_limits import api_server_versions, downgrade_blocker
@@ -261,9 +263,12 @@ def _is_unambiguous(
         return False
     if not reverts_finalization(state, target):
         return True
-    approvals = (s for s in plan.steps if s.is_finalization)
-    hop = f"control-plane/{record.minor}."
-    has_finalized = all(view.step(s.id).done for s in approvals if s.id.startswith(hop))
+    has_finalized = all(
+        view.step(step.id).done
+        for step in plan.steps
+        if step.is_finalization and step.phase == "control-plane"
+        if str(minor_of(hop_of(plan, step.id).release)) == record.minor
+    )
     return has_finalized and view.outcome not in ENDED
 
 
@@ -338,7 +343,7 @@ async def _alternatives(
         for step in snapshots:
             if step != request.snapshot and not must_revert_first(cluster, state, run, step):
                 purpose = "To restore an etcd snapshot as a last resort, and lose all later writes"
-                if f"{step.rpartition('/')[0]}/{canary.BACKUP}" in snapshots.keys() - {step}:
+                if follows_canary(cluster, run, step, snapshots):
                     purpose += " (it has the canary's writes, which the old binary may reject)"
                 found.append(Alternative(purpose, RollbackRequest(run=run, snapshot=step)))
     return tuple(found)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from itertools import dropwhile, pairwise
+from collections.abc import Collection
+from itertools import pairwise
 from pathlib import Path
 
 from msgspec import Struct
@@ -20,11 +21,12 @@ from pawl.core.model.plan import Origin, Plan, Target
 from pawl.core.model.run_state import RunState
 from pawl.core.model.upgrade_record import Part
 from pawl.core.model.version import Minor
+from pawl.core.planning.hops import canary_snapshots, hop_of
 from pawl.core.planning.rollback import manual_restore, restore
 from pawl.core.planning.rollback.paths import SNAPSHOT
 from pawl.core.planning.rollback.records import records_of
 from pawl.core.planning.rollback.target import previous_versions
-from pawl.core.rules import canary, rollback_limits
+from pawl.core.rules import rollback_limits
 
 
 class Restore(Struct, frozen=True, kw_only=True):
@@ -44,12 +46,11 @@ async def restorable_snapshots(cluster: Cluster, run: str) -> dict[str, BackupRe
     needs_restore = {step.phase for step in plan.steps if step.rollback.name == SNAPSHOT}
     if view.failed_rollbacks(view.plan):  # etcd's snapshot precedes the new API servers.
         needs_restore.add("etcd")
-    steps = {
+    steps = {*canary_snapshots(plan).values()} | {
         step.id
         for step, following in pairwise(plan.steps)
         if step.phase in ("control-plane", *needs_restore)
-        if step.id.endswith(canary.BACKUP)
-        or (following.is_finalization and view.step(following.id).done)
+        if following.is_finalization and view.step(following.id).done
     }
     snapshots = {}
     for record in cluster.journal.find(BackupRecord):
@@ -69,6 +70,14 @@ def must_revert_first(cluster: Cluster, state: ClusterState, run: str, step: str
         except Refused:
             return True
     return False
+
+
+def follows_canary(cluster: Cluster, run: str, step: str, available: Collection[str]) -> bool:
+    """Return whether a snapshot has a canary's writes, unlike an `available` one of its hop."""
+    if not (found := journal_run(cluster, run)):
+        return False
+    earlier = canary_snapshots(found[0]).get(hop_of(found[0], step).release)
+    return earlier != step and earlier in available
 
 
 async def prepare_restore(cluster: Cluster, state: ClusterState, origin: Origin) -> Plan | Restore:
@@ -118,8 +127,7 @@ async def _manual_restore(cluster: Cluster, state: ClusterState, snapshot: Backu
 
 def _target_before_restore(upgrade: Plan, view: RunState, state: ClusterState, step: str) -> Target:
     """Return the versions from before the snapshot's hop, for the parts that keep their data."""
-    hop = f"{step.rpartition('/')[0]}/"
-    later = tuple(dropwhile(lambda each: not each.id.startswith(hop), upgrade.steps))
+    later = tuple(hop_of(upgrade, step).steps)
     records = records_of(replace(upgrade, steps=later), view.run, view)
     release = records[0].kubernetes.previous if records[0].kubernetes else ""
     only: tuple[Part, ...] = ("nodes",)

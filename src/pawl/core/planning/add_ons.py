@@ -7,7 +7,7 @@ in pawl.yaml are upgraded at the start of the plan, after the last node, or in e
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from itertools import pairwise
 
 from msgspec import UNSET
@@ -15,10 +15,8 @@ from msgspec.structs import replace
 
 from pawl.core.model.actions import (
     ApplyCrds,
-    Finalization,
     InstallAddOn,
     SetAddOnImages,
-    Soak,
     SyncKubeadmConfig,
     UpgradeAddOns,
 )
@@ -41,6 +39,7 @@ from pawl.core.model.settings.add_ons import AddOnConfig, with_version
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import resolve_node_count
 from pawl.core.model.version import Minor, Version
+from pawl.core.planning.backups import add_finalization
 from pawl.core.planning.draft import FINALIZE_APPROVAL, Draft
 from pawl.core.planning.kubeadm import kubeadm_host
 from pawl.core.release_data.add_on_matrix import identify, shipped
@@ -103,6 +102,7 @@ def plan_kubeadm_add_ons(draft: Draft, target: Version) -> None:
         UpgradeAddOns(
             host=kubeadm_host(state), target=str(target), old=old, limits=_limits(draft, old)
         ),
+        phase="add-ons",
         why=f"Upgrades {' and '.join(map(name_of, old))} with kubeadm, now that all API "
         "servers are upgraded.",
         risk="Rolling updates replace the add-ons' pods on all nodes.",
@@ -167,6 +167,7 @@ def roll_back_kubeadm_add_ons(draft: Draft, release: Version) -> None:
         draft.add(
             f"add-ons/{release}/images/{name_of(workload)}",
             SetAddOnImages(workload=workload, images=images, limits=_limits(draft, (workload,))),
+            phase="add-ons",
             why=f"Reverts the add-on's images to {', '.join(image for _, image in images)}.",
             risk=_ROLLING_UPDATE_RISK,
             disruption=_disruption(draft, (workload,)),
@@ -231,15 +232,9 @@ def _upgrade(draft: Draft, schedule: Schedule, when: When, minor: Minor) -> None
     for old, new in pairwise([running, *versions]):
         if new in irreversible[:1]:
             _add_finalization(draft, name_of(add_on.workload), old, irreversible[-1])
-        action = InstallAddOn(
-            workload=add_on.workload,
-            old=old,
-            new=new,
-            install=add_on.command,
-            when=when,
-            instances=found.instances if found else 0,
+        action = replace(
+            _version_change(draft, add_on, old, new, when, charts),
             hop=str(minor) if _follows_hops(add_on) else "",
-            charts={version: charts[version] for version in (old, new) if version in charts},
             is_irreversible=new in irreversible,
         )
         if found and found.helm and found.helm.chart != name_of(add_on.chart):
@@ -251,21 +246,33 @@ def _upgrade(draft: Draft, schedule: Schedule, when: When, minor: Minor) -> None
             draft.refuse(problem)
         _apply_crds(draft, action)
         _install(draft, action)
-        draft.add(
-            f"{_step_id_prefix(action)}/soak",
-            Soak(scope="add-on", seconds=draft.config.policy.soak.node),
-            why=f"Monitors the cluster with the new version of {name_of(add_on.workload)}.",
-        )
+        why = f"Monitors the cluster with the new version of {name_of(add_on.workload)}."
+        draft.soak(f"{_step_id_prefix(action)}/soak", "add-on", why)
+
+
+def _version_change(
+    draft: Draft, add_on: AddOnConfig, old: str, new: str, when: When, charts: Mapping[str, str]
+) -> InstallAddOn:
+    found = draft.state.add_on(add_on.workload)
+    return InstallAddOn(
+        workload=add_on.workload,
+        old=old,
+        new=new,
+        install=add_on.command,
+        when=when,
+        instances=found.instances if found else 0,
+        charts={version: charts[version] for version in (old, new) if version in charts},
+    )
 
 
 def _add_finalization(draft: Draft, name: str, old: str, new: str) -> None:
     """Add the approval of an irreversible add-on upgrade. It has no etcd snapshot, because a
     restore would not revert the add-on's own data."""
     consequence = f"After its upgrade to {new}, {name} cannot return to {old}, even in a rollback."
-    action = Finalization(approval=f"add-on-{name}-{new}", consequence=consequence)
-    draft.add(f"add-ons/{name}-{new}/point-of-no-return", action, why=consequence)
+    approval = f"add-on-{name}-{new}"
+    add_finalization(draft, "add-ons", f"{name}-{new}", approval, consequence)
     if FINALIZE_APPROVAL in draft.config.policy.approvals:
-        draft.steps[-1] = replace(draft.steps[-1], approval=action.approval)
+        draft.steps[-1] = replace(draft.steps[-1], approval=approval)
 
 
 def _apply_crds(draft: Draft, install: InstallAddOn) -> None:
@@ -284,7 +291,7 @@ def _apply_crds(draft: Draft, install: InstallAddOn) -> None:
         f"Applies the new and changed CRDs of {install.describe_chart()}, which Helm does not "
         f"upgrade and a rollback keeps: {abbreviate(preview.crds, 5)}."
     )
-    draft.add(f"{_step_id_prefix(install)}/crds", action, why=why)
+    draft.add(f"{_step_id_prefix(install)}/crds", action, phase="add-ons", why=why)
 
 
 def roll_back_configured_add_ons(draft: Draft, when: When) -> None:
@@ -310,16 +317,9 @@ def roll_back_configured_add_ons(draft: Draft, when: When) -> None:
         running, attempted = release_of(found), attempted_release(found)
         is_partial = running in versions and attempted in versions
         if is_older and (is_partial if attempted else running == change.installed):
-            action = InstallAddOn(
-                workload=change.workload,
-                old=change.installed,
-                new=change.previous,
-                install=configured[change.workload].command,
-                when=when,
-                instances=found.instances,
-                charts={change.previous: change.chart} if change.chart else {},
-            )
-            _install(draft, action)
+            add_on, old, new = configured[change.workload], change.installed, change.previous
+            charts = {new: change.chart} if change.chart else {}
+            _install(draft, _version_change(draft, add_on, old, new, when, charts))
 
 
 def _step_id_prefix(action: InstallAddOn) -> str:
@@ -345,4 +345,10 @@ def _install(draft: Draft, action: InstallAddOn) -> None:
         why = f"Runs this command on the runner{checked}: {command}"
     if (preview := draft.charts.get((action.workload, action.new))) and preview.templated_crds:
         why = f"Creates or updates the CRDs {abbreviate(preview.templated_crds, 5)}. {why}"
-    draft.add(f"{_step_id_prefix(action)}/install", action, why=why, risk=_ROLLING_UPDATE_RISK)
+    draft.add(
+        f"{_step_id_prefix(action)}/install",
+        action,
+        phase="add-ons",
+        why=why,
+        risk=_ROLLING_UPDATE_RISK,
+    )

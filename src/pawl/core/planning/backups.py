@@ -8,16 +8,23 @@ takes it. If the approval is delayed, `steps.backup.refresh_snapshot` takes a ne
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Sequence
 
 from pawl.core.model.actions import BackupEtcd, Finalization
+from pawl.core.model.actions.checkpoints import CheckpointCondition
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.plan import Phase
 from pawl.core.model.version import Version
-from pawl.core.planning.draft import Draft
+from pawl.core.planning.draft import FINALIZE_APPROVAL, Draft
 
 
 def back_up(
-    draft: Draft, step: str, why: str, prefer: str = "", avoid: Collection[str] = ()
+    draft: Draft,
+    step: str,
+    why: str,
+    prefer: str = "",
+    avoid: Collection[str] = (),
+    phase: Phase = "control-plane",
 ) -> None:
     """Add a step that takes an etcd snapshot, from the member on host `prefer` if it is healthy.
     The hosts in `avoid` are used only if no other member is healthy."""
@@ -29,11 +36,7 @@ def back_up(
             "Cannot take a snapshot because no etcd member is healthy. Repair etcd first.", "P002"
         )
         return
-    draft.add(
-        step,
-        BackupEtcd(host=host),
-        why=why,
-    )
+    draft.add(step, BackupEtcd(host=host), phase=phase, why=why)
 
 
 def _snapshot_host(state: ClusterState, prefer: str, avoid: Collection[str]) -> str:
@@ -48,32 +51,51 @@ def _snapshot_host(state: ClusterState, prefer: str, avoid: Collection[str]) -> 
     return healthy[0].host if healthy else ""
 
 
-def add_finalization(
-    draft: Draft,
-    base: str,
-    releases: Iterable[Version],
-    action: Finalization,
-    note: str = "",
-    prefer: str = "",
+def prepare_finalization(
+    draft: Draft, phase: Phase, releases: Sequence[Version], approval: str, prefer: str = ""
 ) -> None:
-    """Add two steps to the plan: an etcd snapshot, followed by a point of no return.
+    """Add the snapshot that precedes a point of no return, and wait for the background steps.
 
     Args:
         draft: The plan to extend.
-        base: The prefix of the step IDs.
-        releases: The Kubernetes and etcd releases whose minor versions the approval covers.
-        action: The point of no return.
-        note: Text to append to the step's description.
+        phase: The phase of the snapshot.
+        releases: The release of the hop, and any etcd release that the approval also covers.
+        approval: The name of the approval.
         prefer: The preferred host to take the snapshot from.
     """
     draft.frontier, draft.background = (*draft.frontier, *draft.background), ()
     if not draft.steps or not isinstance(draft.steps[-1].action, BackupEtcd):
-        back_up(
-            draft,
-            f"{base}/backup-before-{action.approval}",
-            "Takes another etcd snapshot, so that all writes up to this point can be restored.",
-            prefer,
-        )
+        why = "Takes another etcd snapshot, so that all writes up to this point can be restored."
+        back_up(draft, f"{phase}/{releases[0]}/backup-before-{approval}", why, prefer, phase=phase)
     draft.approved.update(release.minor_line for release in releases)
-    why = f"{action.consequence} {note}".rstrip()
-    draft.add(f"{base}/point-of-no-return", action, why=why, approval=action.approval)
+
+
+def add_finalization(
+    draft: Draft,
+    phase: Phase,
+    subject: Version | str,
+    approval: str,
+    consequence: str,
+    condition: CheckpointCondition | None = None,
+    note: str = "",
+) -> None:
+    """Add the point of no return of a release or an add-on. `note` extends its description."""
+    draft.add(
+        f"{phase}/{subject}/point-of-no-return",
+        Finalization(approval=approval, consequence=consequence, condition=condition),
+        phase=phase,
+        why=f"{consequence} {note}".rstrip(),
+        approval=approval,
+    )
+
+
+def finalize_control_plane(
+    draft: Draft,
+    releases: Sequence[Version],
+    consequence: str,
+    condition: CheckpointCondition | None = None,
+    prefer: str = "",
+) -> None:
+    """Add the snapshot and the approval after which the API servers serve a new minor version."""
+    prepare_finalization(draft, "control-plane", releases, FINALIZE_APPROVAL, prefer)
+    add_finalization(draft, "control-plane", releases[0], FINALIZE_APPROVAL, consequence, condition)

@@ -22,14 +22,7 @@ that server, instead of a `FinalizeApiServer` step (see
 
 from __future__ import annotations
 
-from pawl.core.model.actions import (
-    ConvergeEtcd,
-    Finalization,
-    FinalizeApiServer,
-    RenewCertificates,
-    UpgradeApiServer,
-    UpgradeController,
-)
+from pawl.core.model.actions import FinalizeApiServer
 from pawl.core.model.actions.checkpoints import CheckpointCondition
 from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.facts import edits
@@ -39,18 +32,24 @@ from pawl.core.model.settings.layout import CLOUD_CONTROLLER
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import groups
 from pawl.core.planning.api_server_stops import API_SERVER, disruption, in_upgrade_order
-from pawl.core.planning.backups import add_finalization, back_up
+from pawl.core.planning.backups import back_up, finalize_control_plane
 from pawl.core.planning.control_plane_nodes import (
     combined_restart_node,
     emulates,
     finalize_with_kubelet,
 )
 from pawl.core.planning.control_plane_rollback import roll_back_api_servers, roll_back_controllers
-from pawl.core.planning.draft import FINALIZE_APPROVAL, ROLLBACK_CAVEAT, STAGE_DESCRIPTION, Draft
-from pawl.core.planning.etcd import add_api_server_upgrade, transfer_leadership
+from pawl.core.planning.control_plane_steps import (
+    api_server_change,
+    change_api_server,
+    change_controller,
+)
+from pawl.core.planning.draft import ROLLBACK_CAVEAT, STAGE_DESCRIPTION, Draft
+from pawl.core.planning.etcd import converge, transfer_leadership
 from pawl.core.planning.kubeadm import plan_kubeadm_config
+from pawl.core.planning.maintenance import renew_certificates
 from pawl.core.planning.nodes import stage_nodes_early
-from pawl.core.rules import canary, interrupted, renewal, skew
+from pawl.core.rules import canary, interrupted, skew
 from pawl.core.rules.rollback_limits import downgrade_blocker, serves_newer
 from pawl.core.rules.versions import version_of
 
@@ -95,7 +94,8 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
         _plan_canary(draft, target)
     elif old < target.minor_line and not two_step and any(v != target for v in versions):
         _guard_partial_upgrade(draft, target)
-    _upgrade_all(draft, target, emulate)
+    for server in in_upgrade_order(draft.state, draft.last_member):
+        _upgrade_api_server(draft, server, target, emulate)
     plan_kubeadm_config(draft, None)
     _finalize(draft, target, old, vip_holders)
     running = [version_of(c.component, c, draft.state) for c in _controllers(draft)]
@@ -201,11 +201,10 @@ def _plan_canary(draft: Draft, target: Version) -> None:
         host = in_upgrade_order(draft.state)[0].host
         back_up(
             draft,
-            f"{base}/{canary.BACKUP}",
+            f"{base}/backup-before-canary",
             f"Takes the last snapshot that contains no data written by {new}.",
         )
     server = next(a for a in draft.state.api_servers if a.host == host)
-    _renew(draft, server, target)
     _upgrade_api_server(draft, server, target, "")
     guards = CheckpointCondition(
         component=API_SERVER,
@@ -213,8 +212,9 @@ def _plan_canary(draft: Draft, target: Version) -> None:
         new=(host,),
         held_back=tuple(name for name in _api_server_hosts(draft.state) if name != host),
     )
-    draft.soak_control_plane(
+    draft.soak(
         f"{base}/soak",
+        "control-plane",
         condition=guards,
         why=f"Monitors the cluster while only the canary API server on {host} runs {new}. Rolling "
         "it back to the old binary is best effort.",
@@ -224,58 +224,25 @@ def _plan_canary(draft: Draft, target: Version) -> None:
 
 def _approve_new_minor(draft: Draft, target: Version, guards: CheckpointCondition | None) -> None:
     new = target.minor_line
-    add_finalization(
-        draft,
-        f"control-plane/{target}",
-        [target],
-        Finalization(
-            approval=FINALIZE_APPROVAL,
-            consequence=(
-                f"After this step, all API servers serve and store {new} APIs. {ROLLBACK_CAVEAT}"
-            ),
-            condition=guards,
-        ),
-    )
-
-
-def _upgrade_all(draft: Draft, target: Version, emulate: str) -> None:
-    for server in in_upgrade_order(draft.state, draft.last_member):
-        _renew(draft, server, target)
-        _upgrade_api_server(draft, server, target, emulate)
-
-
-def _renew(draft: Draft, server: ApiServer, target: Version) -> None:
-    """Add a step that renews expiring certificates just before the restart that loads them."""
-    host = draft.state.host(server.host)
-    due = renewal.due(host, draft.state, draft.target, draft.config) if host else ()
-    if due:
-        draft.add(
-            f"control-plane/{target}/renew/{server.host}",
-            RenewCertificates(host=server.host),
-            why="Renews the host's certificates. Its components load them when they restart in "
-            "the next steps.",
-            risk="kubeadm signs the certificates with the CAs on the host.",
-        )
+    consequence = f"After this step, all API servers serve and store {new} APIs. {ROLLBACK_CAVEAT}"
+    finalize_control_plane(draft, [target], consequence, guards)
 
 
 def _upgrade_api_server(draft: Draft, server: ApiServer, target: Version, emulate: str) -> None:
+    # The restart loads the renewed certificates.
+    renew_certificates(draft, server.host, f"control-plane/{target}/renew/{server.host}")
     current = version_of(API_SERVER, server, draft.state)
     served = effective_api_server_minor(server, draft.state)
     if current == target and served is not None and served < target.minor_line:
         emulate = str(served)  # Already upgraded; only finalization remains.
-    add_api_server_upgrade(
+    change_api_server(
         draft,
-        UpgradeApiServer(
-            host=server.host,
-            source=str(current) if current else "",
-            target=str(target),
-            emulate=emulate,
-        ),
+        api_server_change(draft.state, server, target, emulate),
         why=f"Restarts the API server with the new binary, emulating {emulate}. It does not serve "
         "or store new APIs yet."
         if emulate
         else "Restarts the API server with the new binary.",
-        etcd_version=None if server.host == draft.last_member else _new_etcd(draft, target),
+        etcd=None if server.host == draft.last_member else _new_etcd(draft, target),
     )
 
 
@@ -309,94 +276,83 @@ def _finalize(draft: Draft, target: Version, old: Minor, previous_vip_holders: s
             combined_restart_node(draft, host, target)
         )
 
-    etcd, etcd_consequence = _new_etcd(draft, target), ""
+    etcd = _new_etcd(draft, target)
     if etcd:
-        transfer_leadership(draft, f"control-plane/{target}", draft.last_member, etcd)
-        etcd_consequence = (
-            f" etcd's cluster version becomes {etcd.minor_line}, and only an online downgrade "
-            "reverts that."
-        )
-    emulating = [
-        a
-        for a in sorted(
-            draft.state.api_servers,
-            key=lambda a: (
-                a.host == draft.last_member,
-                a.host in previous_vip_holders,
-                not draft.state.holds_address(a.host),
-                not leads(a.host),
-                a.host,
-            ),
-            reverse=True,
-        )
-        if version_of(API_SERVER, a, draft.state) == target
-        and FinalizeApiServer(host=a.host, target=str(target)).is_complete(draft.state) is not True
-    ]
+        transfer_leadership(draft, "control-plane", target, draft.last_member, etcd)
+
+    def priority(host: str) -> tuple[bool, bool, bool, bool, str]:
+        holds_vip = draft.state.holds_address(host)
+        is_last_member = host == draft.last_member
+        return is_last_member, host in previous_vip_holders, not holds_vip, not leads(host), host
+
+    emulating = []
+    for server in sorted(draft.state.api_servers, key=lambda a: priority(a.host), reverse=True):
+        action = FinalizeApiServer(host=server.host, target=str(target))
+        has_binary = version_of(API_SERVER, server, draft.state) == target
+        if has_binary and not action.is_complete(draft.state):
+            emulating.append(action)
     if not emulating:
         return
     if not _any_serves(draft.state, target.minor_line):
-        guards = CheckpointCondition(
-            component="kube-apiserver",
-            version=str(target),
-            new=_api_server_hosts(draft.state),
-            emulated_version=str(old),
-        )
-        # List the background steps where they end, so that they show the right rollback path.
-        draft.steps.sort(key=lambda step: step.id in draft.background)
-        draft.soak_control_plane(
-            f"control-plane/{target}/soak",
-            condition=guards,
-            why=f"Monitors the cluster. While all API servers emulate {old}, they can be rolled "
-            "back to the old binary." + (" The same applies to etcd." if etcd else ""),
-            at_least=draft.config.policy.soak.etcd if etcd else 0.0,
-        )
-        add_finalization(
-            draft,
-            f"control-plane/{target}",
-            [target, etcd] if etcd else [target],
-            Finalization(
-                approval=FINALIZE_APPROVAL,
-                consequence=f"After this step, the API servers serve and store "
-                f"{target.minor_line} APIs. {ROLLBACK_CAVEAT}{etcd_consequence}",
-                condition=guards,
-            ),
-            prefer=draft.last_member,  # Its old binary can restore its own snapshots.
-        )
-    for server in emulating:
-        if node := combined_restart_node(draft, server.host, target):
-            plan_kubeadm_config(draft, target, host=server.host)
-            finalize_with_kubelet(draft, server, node, target)
-            if etcd and server.host == draft.last_member:
-                draft.add(
-                    f"control-plane/{target}/converge-etcd",
-                    ConvergeEtcd(minor=str(etcd.minor_line)),
-                    why="Waits until all etcd members report the new cluster version.",
-                )
+        _soak_and_approve(draft, target, old, etcd)
+    for action in emulating:
+        if node := combined_restart_node(draft, action.host, target):
+            plan_kubeadm_config(draft, target, host=action.host)
+            finalize_with_kubelet(draft, action, node, target)
+            if etcd and action.host == draft.last_member:
+                step = f"control-plane/{target}/converge-etcd"
+                converge(draft, etcd, phase="control-plane", step_id=step)
             continue
         draft.add(
-            f"control-plane/{target}/finalize/{server.host}",
-            FinalizeApiServer(host=server.host, target=str(target)),
+            f"control-plane/{target}/finalize/{action.host}",
+            action,
+            phase="control-plane",
             why=f"Restarts the API server without emulation, so it serves {target.minor_line}.",
-            disruption=disruption(server.host, draft.state, draft.config),
+            disruption=disruption(action.host, draft.state, draft.config),
         )
+
+
+def _soak_and_approve(draft: Draft, target: Version, old: Minor, etcd: Version | None) -> None:
+    """Add the soak of the emulating API servers and the approval. Both also cover `etcd`."""
+    guards = CheckpointCondition(
+        component=API_SERVER,
+        version=str(target),
+        new=_api_server_hosts(draft.state),
+        emulated_version=str(old),
+    )
+    why = (
+        f"Monitors the cluster. While all API servers emulate {old}, they can be rolled back to "
+        "the old binary."
+    )
+    consequence = (
+        f"After this step, the API servers serve and store {target.minor_line} APIs. "
+        f"{ROLLBACK_CAVEAT}"
+    )
+    releases, seconds, policy = [target], None, draft.config.policy.soak
+    if etcd:
+        releases.append(etcd)
+        seconds = max(policy.etcd, policy.control_plane / 2)
+        why += " The same applies to etcd."
+        consequence += (
+            f" etcd's cluster version becomes {etcd.minor_line}, and only an online downgrade "
+            "reverts that."
+        )
+    # List the background steps where they end, so that they show the right rollback path.
+    draft.steps.sort(key=lambda step: step.id in draft.background)
+    draft.soak(f"control-plane/{target}/soak", "control-plane", why, guards, seconds)
+    # The old binary of the last member can restore its own snapshots.
+    finalize_control_plane(draft, releases, consequence, guards, prefer=draft.last_member)
 
 
 def _upgrade_controllers(draft: Draft, target: Version) -> None:
+    why = (
+        "Restarts the component with the new binary, now that all API servers serve the new minor "
+        "version. The leader is upgraded last."
+    )
     for component in CONTROLLERS:
         instances = [c for c in _controllers(draft) if c.component == component]
         for c in sorted(instances, key=lambda c: (c.healthy, c.leader, c.host)):
             current = version_of(c.component, c, draft.state)
             if current is not None and current > target and not draft.is_last_hop(target):
                 continue
-            draft.add(
-                f"control-plane/{target}/{component}/{c.host}",
-                UpgradeController(
-                    component=component,
-                    host=c.host,
-                    source=str(current) if current else "",
-                    target=str(target),
-                ),
-                why="Restarts the component with the new binary, now that all API servers serve "
-                "the new minor version. The leader is upgraded last.",
-                disruption="control loops pause for a few seconds, until a new leader is elected",
-            )
+            change_controller(draft, c, target, why)

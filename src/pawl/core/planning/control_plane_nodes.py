@@ -12,23 +12,14 @@ through the load balancer must wait until every API server serves the new minor 
 
 from __future__ import annotations
 
-from pawl.core.model.actions import (
-    FinalizeApiServer,
-    UpgradeController,
-    UpgradeControlPlaneNode,
-    UpgradeEtcdMember,
-)
+from pawl.core.model.actions import FinalizeApiServer, UpgradeControlPlaneNode
 from pawl.core.model.facts import stacked
-from pawl.core.model.facts.cluster import (
-    ApiServer,
-    ClusterState,
-    Controller,
-    Node,
-)
+from pawl.core.model.facts.cluster import ClusterState, Controller, Node
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.layout import CLOUD_CONTROLLER
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import maintenance
+from pawl.core.planning.control_plane_steps import controller_change, member_change
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.nodes import disruption
 from pawl.core.rules import skew
@@ -64,21 +55,23 @@ def combined_restart_node(draft: Draft, host: str, target: Version) -> Node | No
     )
 
 
-def finalize_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: Version) -> None:
+def finalize_with_kubelet(
+    draft: Draft, server: FinalizeApiServer, node: Node, target: Version
+) -> None:
     """Add one step that restarts an API server without `--emulated-version` and also upgrades the
     kubelet and controllers on the same host.
 
     The step also upgrades the local etcd member if that upgrade was deferred to this restart.
     """
     state, host, etcd = draft.state, server.host, draft.etcd_with_kubelets
-    member = state.member(host) if etcd else None
-    etcd_version = version_of("etcd", member, state) if member else None
     restarts = stacked.static_pods_of(host, state)
-    outdated = [
-        (c.component, current)
+    controllers = [
+        controller_change(state, c, target)
         for c in _controllers(host, state)
         if (current := version_of(c.component, c, state)) is None or current < target
     ]
+    members = [member_change(state, host, etcd)] if etcd and state.member(host) else []
+    members = [change for change in members if change.source != change.target]
     work = maintenance.for_node(draft, node)
     when = "in a second restart after its maintenance" if work.components else "in a single restart"
     draft.add(
@@ -92,31 +85,11 @@ def finalize_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: V
             kubeadm="node" if draft.config.layout.supports.kubeadm_phases else "",
             maintenance=work,
             drain=draft.drains(node.name),
-            changes=(
-                FinalizeApiServer(host=host, target=str(target)),
-                *(
-                    UpgradeController(
-                        component=component,
-                        host=host,
-                        source=str(current or ""),
-                        target=str(target),
-                    )
-                    for component, current in outdated
-                ),
-                *(
-                    (
-                        UpgradeEtcdMember(
-                            host=host, source=str(etcd_version or ""), target=str(etcd)
-                        ),
-                    )
-                    if member and etcd_version != etcd
-                    else ()
-                ),
-            ),
+            changes=(server, *controllers, *members),
         ),
+        phase="control-plane",
         why=f"{draft.drain_verb(node.name)} the node and, {when}, upgrades the kubelet and the "
-        "controllers"
-        f"{f', upgrades etcd to {etcd}' if member and etcd_version != etcd else ''} and ends the "
+        f"controllers{f', upgrades etcd to {etcd}' if members else ''} and ends the "
         f"API server's emulation, so it serves {target.minor_line}.",
         disruption=disruption(draft, node, restarts),
     )

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from pawl.core.model.actions import (
-    BackupEtcd,
-    EmulateApiServer,
-    Soak,
-    UpgradeApiServer,
-    UpgradeController,
-)
+from pawl.core.model.actions import BackupEtcd
 from pawl.core.model.actions.controllers import CORE_CONTROLLERS
-from pawl.core.model.facts import machines, stacked
+from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller
 from pawl.core.model.version import Version
-from pawl.core.planning.api_server_stops import API_SERVER, disruption, in_upgrade_order
+from pawl.core.planning.api_server_stops import API_SERVER, in_upgrade_order
 from pawl.core.planning.backups import back_up
+from pawl.core.planning.control_plane_steps import (
+    api_server_change,
+    change_api_server,
+    change_controller,
+    emulate_release,
+)
 from pawl.core.planning.draft import Draft
-from pawl.core.planning.etcd import add_api_server_upgrade, needs_downgrade
+from pawl.core.planning.etcd import needs_downgrade, stops_with_api_server
 from pawl.core.rules import skew
 from pawl.core.rules.rollback_limits import served_minors
 from pawl.core.rules.versions import version_of
@@ -40,13 +40,8 @@ def roll_back_controllers(draft: Draft, release: Version) -> None:
         if current is None or current == release or current.minor_line < release.minor_line:
             continue
         draft.stage("control-plane", c.host, c.component, release)
-        draft.add(
-            f"control-plane/{release}/{c.component}/{c.host}",
-            UpgradeController(
-                component=c.component, host=c.host, source=str(current), target=str(release)
-            ),
-            why="Rolls back the controller, which must not be newer than any API server.",
-        )
+        why = "Rolls back the controller, which must not be newer than any API server."
+        change_controller(draft, c, release, why)
 
 
 def revert_finalization(draft: Draft, release: Version) -> None:
@@ -55,7 +50,7 @@ def revert_finalization(draft: Draft, release: Version) -> None:
     This mirrors the upgrade. The API servers emulate the old version and soak before they return
     to the old binary. Without emulation, one canary soaks with the old binary instead.
     """
-    base, old = f"control-plane/{release}", release.minor_line
+    old = release.minor_line
     roll_back_controllers(draft, release)
     newer = [
         (server, version)
@@ -64,22 +59,17 @@ def revert_finalization(draft: Draft, release: Version) -> None:
     ]
     if draft.target.two_step and all(skew.can_emulate(version, old) for _, version in newer):
         situation = f"the new binaries emulate {old}"
-        for server, version in newer:
-            draft.add(
-                f"{base}/emulate/{server.host}",
-                EmulateApiServer(host=server.host, target=str(version), emulate=str(old)),
-                why=f"Restarts the API server with the APIs and defaults of {old}.",
-                disruption=disruption(server.host, draft.state, draft.config),
-            )
+        for server, _ in newer:
+            emulate_release(draft, server, release)
     else:
         canary, _ = newer[0]
         situation = f"the canary API server on {canary.host} runs {old}"
         _roll_back_api_server(draft, canary, release)
-    draft.add(
-        f"{base}/soak",
-        Soak(scope="control-plane", seconds=draft.config.policy.soak.control_plane),
-        why=f"Monitors the cluster while {situation}.",
+    why, seconds = (
+        f"Monitors the cluster while {situation}.",
+        draft.config.policy.soak.control_plane,
     )
+    draft.soak(f"control-plane/{release}/soak", "control-plane", why, seconds=seconds)
 
 
 def roll_back_api_servers(draft: Draft, release: Version) -> None:
@@ -97,7 +87,7 @@ def _roll_back_api_server(draft: Draft, server: ApiServer, release: Version) -> 
     served = served_minors(state)[host]
     # Ending the emulation would finalize an upgrade without its approval.
     emulate = str(served) if served < release.minor_line else ""
-    action = UpgradeApiServer(host=host, source=str(current), target=str(release), emulate=emulate)
+    action = api_server_change(state, server, release, emulate)
     if current == release and action.is_complete(state):
         return
     draft.stage("control-plane", host, API_SERVER, release)
@@ -108,7 +98,7 @@ def _roll_back_api_server(draft: Draft, server: ApiServer, release: Version) -> 
             why = "Takes an etcd snapshot before any member changes."
             back_up(draft, f"control-plane/{release}/backup", why)
         draft.stage("control-plane", host, "etcd", etcd)
-    add_api_server_upgrade(draft, action, "Restarts the API server with the old binary.", etcd)
+    change_api_server(draft, action, "Restarts the API server with the old binary.", etcd)
 
 
 def _local_etcd_release(draft: Draft, host: str) -> Version | None:
@@ -126,7 +116,6 @@ def _local_etcd_release(draft: Draft, host: str) -> Version | None:
         and not needs_downgrade(state, release)
         and not any(m.downgrade_target for m in state.members)
         and len(state.voters) > 2
-        and {"etcd", API_SERVER} <= set(stacked.static_pods_of(host, state))
-        and stacked.is_only_etcd_endpoint(host, state)
+        and stops_with_api_server(host, state)
     )
     return release if can_share else None

@@ -7,12 +7,7 @@ observed state with the target, so it does not matter which tool upgraded the cl
 
 from __future__ import annotations
 
-from pawl.core.model.actions import (
-    CheckRollbackReadiness,
-    MaintainNode,
-    StageBinaries,
-    UntaintNodes,
-)
+from pawl.core.model.actions import CheckRollbackReadiness, MaintainNode, UntaintNodes
 from pawl.core.model.actions.maintenance import Maintenance
 from pawl.core.model.facts import machines, markers
 from pawl.core.model.facts.cluster import ClusterState, Node
@@ -26,6 +21,7 @@ from pawl.core.planning.draft import Draft
 from pawl.core.planning.early_emulation import plan_early_emulation
 from pawl.core.planning.kubeadm import plan_kubeadm_config
 from pawl.core.planning.maintenance_steps import roll_back_containerd
+from pawl.core.planning.rollout import roll_back_pools
 from pawl.core.preflight.checks.nodes import unknown_host_remedy
 from pawl.core.rules import interrupted, rollback_limits
 from pawl.core.rules.down_components import has_crashed_kubelet
@@ -85,7 +81,7 @@ def _kubernetes(draft: Draft, release: Version) -> None:
     if is_finalized and any(step.phase == "nodes" for step in draft.steps):
         if "scan" not in draft.config.findings.skip:
             why = "Checks again that no object needs the new version."
-            draft.add(f"{base}/readiness", CheckRollbackReadiness(), why=why)
+            draft.add(f"{base}/readiness", CheckRollbackReadiness(), phase="control-plane", why=why)
         why = "Takes another snapshot, because the rollback of the nodes can take hours."
         back_up(draft, f"{base}/backup-after-nodes", why)
     if any(group.role == "control-plane" for group in state.groups):
@@ -143,10 +139,7 @@ def _stage_first(draft: Draft, release: Version) -> None:
         for host, component in sorted(places):
             selected = state.installed(host, component).selected_version
             if selected not in ("", str(release)) and not machines.group_of(state, host):
-                action = StageBinaries(host=host, component=component, version=str(release))
-                step = f"preflight/{release}/stage/{component}/{host}"
-                draft.add(step, action, why=why, keep=True)
-                draft.staged.add(action)
+                draft.stage("preflight", host, component, release, why, keep=True)
 
 
 def _nodes(draft: Draft, release: Version, *, is_serving: bool) -> None:
@@ -167,13 +160,16 @@ def _nodes(draft: Draft, release: Version, *, is_serving: bool) -> None:
     add_ons.roll_back_configured_add_ons(draft, "after")
     if add_ons.are_selected(draft):
         add_ons.roll_back_kubeadm_add_ons(draft, release)
-    for node in _differing(draft, "kube-proxy", release):
-        nodes.plan_kube_proxy(draft, node, release)
+    proxies = _differing(draft, "kube-proxy", release)
+    roll_back_pools(
+        draft, f"add-ons/{release}", proxies, lambda n: nodes.plan_kube_proxy(draft, n, release)
+    )
     for group in _publish_previous(draft, "worker", release):
         tainted = (n for m in group.active if (n := draft.state.node_on(m.name)))
         draft.add(
             f"nodes/{release}/{group.name}/uncordon",
             UntaintNodes(nodes=tuple(n.name for n in tainted)),
+            phase="nodes",
             why="Uncordons the remaining old nodes, so that they can run pods again.",
         )
         groups.plan_worker_group(draft, group, release)
@@ -213,6 +209,7 @@ def _uncordon_other_nodes(draft: Draft, changed: list[Node]) -> None:
             MaintainNode(
                 host=host, node=node.name, maintenance=Maintenance(hooks=hooks), drain=False
             ),
+            phase="nodes",
             why="Uncordons this node, which an earlier run left drained.",
         )
 

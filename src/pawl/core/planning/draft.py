@@ -12,14 +12,13 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import cast
 
 from msgspec import UNSET
 
 from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.drain.planning.scenario import is_only_node
 from pawl.core.model.actions import AnyAction, PublishTemplate, StageBinaries
-from pawl.core.model.actions.checkpoints import CheckpointCondition, Soak
+from pawl.core.model.actions.checkpoints import FINAL_SOAK, CheckpointCondition, Soak
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.facts.charts import ChartPreview
 from pawl.core.model.facts.cluster import ClusterState, Node
@@ -54,6 +53,13 @@ ROLLBACK_CAVEAT = (
     "A rollback then requires a readiness check, and hides the objects and fields that only the "
     "new version supports."
 )
+_SOAK_PHASES: dict[str, Phase] = {
+    "etcd": "etcd",
+    "control-plane": "control-plane",
+    "node": "nodes",
+    "add-on": "add-ons",
+    FINAL_SOAK: "verify",
+}
 MAX_SHARED_DEPENDENCIES = 16
 """If a group of parallel steps depends on more steps than this, only its first step lists them, and
 the others depend on that step. This keeps the size of a plan linear in the number of nodes."""
@@ -114,7 +120,7 @@ class Draft:
     published: dict[tuple[str, Version], PublishTemplate] = field(default_factory=dict)
     """The template updates of the plan, by group and version."""
     staged: set[StageBinaries] = field(default_factory=set)
-    """The binaries that a rollback stages before its first change."""
+    """The staging actions among the steps."""
     problems: list[Finding] = field(default_factory=list)
     _parallel_group: list[str] | None = None
     """The IDs of the steps in the parallel group that is being built, if any."""
@@ -179,10 +185,10 @@ class Draft:
         produces once the earlier steps have run.
 
         Args:
-            step_id: The step's ID.
+            step_id: The step's ID. It only identifies the step, and pawl never parses it.
             action: The change that the step makes.
             why: The description that the plan shows.
-            phase: The step's phase. Defaults to the first segment of `step_id`.
+            phase: The step's phase. Defaults to the phase of the previous step.
             risk: The risk that the plan shows.
             disruption: The expected user impact.
             approval: The approval that the step requires, if the policy enables it.
@@ -207,6 +213,7 @@ class Draft:
         ) + api_server_stops.extra_shutdown_seconds(action, self.state)
         if isinstance(action, StageBinaries):
             extra_seconds += action.package_seconds(self.state, self.binaries)
+            self.staged.add(action)
         moves = self.moves or DrainForecast()
         if moves.has_load_balancers and (action.REMOVES_MACHINE or action.maintenance):
             node = self.state.node(action.node)
@@ -223,7 +230,7 @@ class Draft:
         self.steps.append(
             Step(
                 id=step_id,
-                phase=phase or cast("Phase", step_id.partition("/")[0]),
+                phase=phase or (self.steps[-1].phase if self.steps else "preflight"),
                 action=action,
                 after=self.frontier,
                 slot=self.slot or UNSET,
@@ -301,23 +308,28 @@ class Draft:
             self.graceful_stops[action.host] = settings
             self.state = api_server_stops.with_shutdown_settings(self.state, action.host, settings)
 
-    def soak_control_plane(
+    def soak(
         self,
         step_id: str,
+        scope: str,
         why: str,
         condition: CheckpointCondition | None = None,
-        at_least: float = 0.0,
+        seconds: float | None = None,
     ) -> None:
-        """Add one of the two soaks of a hop, which share `policy.soak.control_plane` equally."""
-        seconds = max(at_least, self.config.policy.soak.control_plane / 2)
-        self.add(
-            step_id, Soak(scope="control-plane", seconds=seconds, condition=condition), why=why
-        )
+        """Add a soak. By default, it lasts as long as `policy.soak` specifies for its scope."""
+        policy = self.config.policy.soak
+        if seconds is None:
+            # A hop has two control plane soaks, which share the time equally.
+            by_scope = {"etcd": policy.etcd, "control-plane": policy.control_plane / 2}
+            seconds = by_scope.get(scope, policy.node)
+        action = Soak(scope=scope, seconds=seconds, condition=condition)
+        self.add(step_id, action, phase=_SOAK_PHASES[scope], why=why)
 
     def soak_finalized(self, target: Version) -> None:
         """Add the soak in which the whole control plane first behaves like `target`."""
-        self.soak_control_plane(
+        self.soak(
             f"control-plane/{target}/finalized/soak",
+            "control-plane",
             f"Monitors the cluster with the APIs, defaults and controllers of {target}, before "
             "anything else changes.",
         )
@@ -327,14 +339,18 @@ class Draft:
         phase: Phase,
         host: str,
         component: str,
-        version: Version,
+        version: Version | str,
         why: str = "Verifies that the old binary kept on the host matches the plan's checksum.",
+        *,
+        step_id: str = "",
+        keep: bool = False,
     ) -> None:
-        """Add a step that stages a component's binaries on a host."""
+        """Add a step that stages a component's binaries on a host, unless the plan has one."""
         part = "" if component == phase else f"{component}/"
+        step_id = step_id or f"{phase}/{version}/stage/{part}{host}"
         action = StageBinaries(host=host, component=component, version=str(version))
         if action not in self.staged:
-            self.add(f"{phase}/{version}/stage/{part}{host}", action, why=why)
+            self.add(step_id, action, phase=phase, why=why, keep=keep)
 
     @contextmanager
     def parallel(

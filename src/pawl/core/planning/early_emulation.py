@@ -9,18 +9,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pawl.core.model.actions import CheckNodeHealth, EmulateApiServer, Soak
+from pawl.core.model.actions import CheckNodeHealth
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding, finding
 from pawl.core.model.plan import Target
 from pawl.core.model.version import Version
-from pawl.core.planning.api_server_stops import API_SERVER, disruption, in_upgrade_order
+from pawl.core.planning.api_server_stops import in_upgrade_order
 from pawl.core.planning.backups import back_up
 from pawl.core.planning.control_plane_rollback import roll_back_controllers
+from pawl.core.planning.control_plane_steps import emulate_release
 from pawl.core.planning.draft import Draft
 from pawl.core.rules import rollback_limits, skew
-from pawl.core.rules.versions import version_of
 
 TESTED = "1.34 emulating 1.33, and 1.33 emulating 1.32"
 """The versions with which this state was tested on a real cluster (tests/lab/test_rescue.py)."""
@@ -76,17 +76,11 @@ def plan_early_emulation(draft: Draft, release: Version) -> None:
     )
     checks = "Checks that the newer kubelets and kube-proxy are still healthy."
     for server in servers:
-        host, version = server.host, str(version_of(API_SERVER, server, state))
-        draft.add(
-            f"{base}/emulate/{host}",
-            EmulateApiServer(host=host, target=version, emulate=str(old), before_nodes=True),
-            why=f"Restarts the API server with the APIs and defaults of {old}.",
-            disruption=disruption(host, draft.state, draft.config),
-        )
+        emulate_release(draft, server, release, before_nodes=True)
         if server is servers[-1]:
             why = f"Monitors the cluster while the new binaries emulate {old}."
-            draft.add(f"{base}/soak", Soak(scope="control-plane", seconds=SOAK_SECONDS), why=why)
-        draft.add(f"{base}/check-nodes/{host}", check, why=checks)
+            draft.soak(f"{base}/soak", "control-plane", why, seconds=SOAK_SECONDS)
+        draft.add(f"{base}/check-nodes/{server.host}", check, phase="control-plane", why=checks)
 
 
 def warnings(draft: Draft, state: ClusterState) -> Iterator[Finding]:

@@ -28,11 +28,7 @@ from pawl.core.model.actions import (
     CancelEtcdDowngrade,
     ConvergeEtcd,
     EnableEtcdDowngrade,
-    Finalization,
     MoveEtcdLeader,
-    Soak,
-    UpgradeApiServer,
-    UpgradeEtcdMember,
 )
 from pawl.core.model.actions.checkpoints import CheckpointCondition
 from pawl.core.model.facts import etcd_flags, machines, stacked
@@ -45,11 +41,11 @@ from pawl.core.planning import groups
 from pawl.core.planning.api_server_stops import (
     API_SERVER,
     QUORUM_LOST,
-    disruption,
     with_api_server_impact,
 )
-from pawl.core.planning.backups import add_finalization, back_up
+from pawl.core.planning.backups import add_finalization, back_up, prepare_finalization
 from pawl.core.planning.control_plane_nodes import combined_restart_node
+from pawl.core.planning.control_plane_steps import REDUCED_TOLERANCE_RISK, member_change
 from pawl.core.planning.draft import FINALIZE_APPROVAL, STAGE_DESCRIPTION, Draft
 from pawl.core.rules import etcd, skew
 from pawl.core.rules.versions import version_of
@@ -58,7 +54,6 @@ ABORTS_REQUESTS_ON_STOP = Minor(3, 4)
 """The etcd minor version that fails in-flight requests on SIGTERM (observed with 3.4.16 and
 TLS)."""
 LAST_MEMBER = "etcd-last-member"
-_REDUCED_TOLERANCE_RISK = "etcd tolerates one fewer member failure until this member has caught up."
 
 
 def cluster_minor(state: ClusterState) -> Minor | None:
@@ -117,13 +112,7 @@ def plan_etcd(draft: Draft) -> None:
     if target < highest and lowest.minor_line >= target.minor_line:
         _roll_back(draft, target)
         return
-    if any(m.downgrade_target for m in state.members):
-        draft.add(
-            "etcd/cancel-downgrade",
-            CancelEtcdDowngrade(),
-            why="Cancels the active etcd downgrade, which pins the cluster version below the "
-            "target.",
-        )
+    _cancel_downgrade(draft)
     path, problems = etcd.hops(lowest, target, draft.releases)
     for problem in problems:
         draft.refuse(problem)
@@ -142,7 +131,7 @@ def plan_etcd(draft: Draft) -> None:
         # The last new machine can be healthy but unverified. This step completes its replacement.
         if any(p.group == group.name and p.replacements for p in state.progress):
             groups.publish(draft, group, target)
-    _converge(draft, target)
+    converge(draft, target)
 
 
 def _upgrades_with_kubelets(draft: Draft, target: Version) -> bool:
@@ -169,58 +158,60 @@ def _shares_api_server_stops(draft: Draft, todo: list[EtcdMember], target: Versi
     The last API server emulates the old Kubernetes version on the old etcd, so its new binary must
     support that release. Until finalization, both components can return to their old binaries.
     """
-    state, approvals = draft.state, draft.config.policy.approvals
     if not (todo and draft.target.kubernetes and draft.includes("control-plane")):
         return False
-    kubernetes, minimum = Version.parse(draft.target.kubernetes), draft.minimum_etcd
+    state, approvals = draft.state, draft.config.policy.approvals
+    kubernetes = Version.parse(draft.target.kubernetes)
     previous = kubernetes.minor_line + -1
     servers = {a.host: version_of(API_SERVER, a, state) for a in state.api_servers}
-
-    def can_share(member: EtcdMember) -> bool:
-        source = version_of("etcd", member, state)
-        return (
-            member.healthy
-            and source is not None
-            and minimum is not None
-            and source >= minimum
-            and source.minor_line < target.minor_line
-            and not etcd.downgrade_blocker(target.minor_line, source)
-            and {"etcd", API_SERVER} <= set(stacked.static_pods_of(member.host, state))
-            and stacked.is_only_etcd_endpoint(member.host, state)
-        )
-
     return (
+        # The other members must keep the quorum, and so the API, during each restart.
         len(state.voters) > 2
+        # The shared approval needs a snapshot.
         and state.etcd_access
+        # A machine that is replaced has no restart to share.
         and all(g.role == "worker" for g in state.groups)
+        # The finalization's approval replaces etcd's, which must not be lost.
         and (FINALIZE_APPROVAL in approvals or LAST_MEMBER not in approvals)
+        # Both restarts must belong to the last hop, and its finalization must not have begun.
         and skew.api_range(state) == (previous, previous)
+        # A newer API server is rolled back instead, and an unknown one may be newer.
         and all(v is not None and v <= kubernetes for v in servers.values())
+        # Every member but the last needs the first restart of its API server.
         and all(servers.get(m.host) != kubernetes for m in todo[:-1])
+        # The last member needs the second restart, which includes etcd only with the kubelet.
         and combined_restart_node(draft, todo[-1].host, kubernetes) is not None
-        and all(map(can_share, todo))
+        and all(_can_share_stop(draft, member, target) for member in todo)
     )
 
 
-def add_api_server_upgrade(
-    draft: Draft, action: UpgradeApiServer, why: str, etcd_version: Version | None
-) -> None:
-    """Add the step that changes an API server's binary. If `etcd_version` is set, the step also
-    moves the etcd member on that host to this version."""
-    host, risk = action.host, ""
-    member = draft.state.member(host)
-    source = version_of("etcd", member, draft.state) if member else None
-    if etcd_version and source and source != etcd_version:
-        change = UpgradeEtcdMember(host=host, source=str(source), target=str(etcd_version))
-        action, risk = action.with_member(change), _REDUCED_TOLERANCE_RISK
-        why += f" While it is stopped, the local etcd member restarts with {etcd_version}."
-    draft.add(
-        f"control-plane/{action.target}/upgrade/{host}",
-        action,
-        why=why,
-        risk=risk,
-        disruption=disruption(host, draft.state, draft.config),
+def _can_share_stop(draft: Draft, member: EtcdMember, target: Version) -> bool:
+    source = version_of("etcd", member, draft.state)
+    if source is None or draft.minimum_etcd is None:
+        return False
+    return (
+        # A member that is down must not wait for its API server's turn.
+        member.healthy
+        # The new API server binary runs on the old etcd until the finalization.
+        and source >= draft.minimum_etcd
+        # Only members of the old minor version hold back the cluster version until the approval.
+        and source.minor_line < target.minor_line
+        # The finalization can be rolled back, so etcd's upgrade must be reversible too.
+        and not etcd.downgrade_blocker(target.minor_line, source)
+        and stops_with_api_server(member.host, draft.state)
     )
+
+
+def stops_with_api_server(host: str, state: ClusterState) -> bool:
+    """Return whether a host's API server uses only the local member, and both are static pods."""
+    pods = stacked.static_pods_of(host, state)
+    return {"etcd", API_SERVER} <= set(pods) and stacked.is_only_etcd_endpoint(host, state)
+
+
+def _cancel_downgrade(draft: Draft) -> None:
+    if any(m.downgrade_target for m in draft.state.members):
+        why = "Cancels the active etcd downgrade, which pins the cluster version below the target."
+        draft.add("etcd/cancel-downgrade", CancelEtcdDowngrade(), phase="etcd", why=why, keep=True)
 
 
 def complete_etcd(draft: Draft) -> None:
@@ -230,7 +221,7 @@ def complete_etcd(draft: Draft) -> None:
     if target and _members_to_upgrade(draft, target):
         _hop(draft, target)  # An API server was finalized without its kubelet.
     elif target and not draft.last_member:
-        _converge(draft, target, keep=True, phase="control-plane")
+        converge(draft, target, keep=True, phase="control-plane")
 
 
 def _members_to_upgrade(draft: Draft, target: Version) -> list[EtcdMember]:
@@ -261,14 +252,20 @@ def _members_not_at(state: ClusterState, target: Version) -> list[EtcdMember]:
     return sorted(todo, key=lambda m: (m.healthy, m.leader, m.host))
 
 
-def _upgrade_action(draft: Draft, member: EtcdMember, target: Version) -> AnyAction:
-    """Return the action for a member. For a group's first member, also plan its template."""
-    current = version_of("etcd", member, draft.state)
-    source = str(current) if current is not None else ""
+def _change_member(draft: Draft, member: EtcdMember, target: Version, why: str) -> None:
+    """Add the step that restarts or replaces a member with `target`, in either direction."""
+    action: AnyAction = member_change(draft.state, member.host, target)
     if group := machines.group_of(draft.state, member.host):
         groups.publish(draft, group, target)
-        return groups.replacement(draft, group, member.host, target)
-    return UpgradeEtcdMember(host=member.host, source=source, target=str(target))
+        action = groups.replacement(draft, group, member.host, target)
+    draft.add(
+        f"etcd/{target}/upgrade/{member.host}",
+        action,
+        phase="etcd",
+        why=why,
+        risk="" if len(draft.state.voters) == 1 else REDUCED_TOLERANCE_RISK,
+        disruption=_disruption(draft, member),
+    )
 
 
 def _stage(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
@@ -279,17 +276,14 @@ def _stage(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
 
 
 def _stage_and_back_up(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
-    already_staged = draft.etcd_with_kubelets == target
-    if not already_staged:
-        _stage(draft, todo, target)
-    back_up(
-        draft,
-        f"etcd/{target}/backup",
-        "Takes an etcd snapshot and verifies it with a test restore before any member changes.",
-    )
+    _stage(draft, todo, target)
+    why = "Takes an etcd snapshot and verifies it with a test restore before any member changes."
+    back_up(draft, f"etcd/{target}/backup", why, phase="etcd")
 
 
-def transfer_leadership(draft: Draft, base: str, host: str, target: Version) -> None:
+def transfer_leadership(
+    draft: Draft, phase: Phase, hop: Version, host: str, target: Version
+) -> None:
     """Add a step that moves leadership to a member that runs `target`, if `host` is the leader."""
     leader = draft.state.leader
     if leader is None or leader.host != host or len(draft.state.voters) == 1:
@@ -302,8 +296,9 @@ def transfer_leadership(draft: Draft, base: str, host: str, target: Version) -> 
         )
     )
     draft.add(
-        f"{base}/move-leader/{leader.host}",
+        f"{phase}/{hop}/move-leader/{leader.host}",
         MoveEtcdLeader(away_from=leader.host, prefer=upgraded),
+        phase=phase,
         why="Transfers leadership to a member that already runs the target version. Stopping the "
         "leader without a transfer can stall all writes for 7 s.",
         disruption="writes pause for about 50 ms; an in-flight write may fail after 7 s",
@@ -316,8 +311,6 @@ def _hop(draft: Draft, target: Version) -> None:
     todo = _members_to_upgrade(draft, target)
     if not todo:
         return
-    base = f"etcd/{target}"
-    single = len(draft.state.voters) == 1
     minor_hop = _is_minor_upgrade(draft.state, target)
     floor = etcd.floor_for(target.minor_line) if minor_hop else None
     unknown = [
@@ -336,19 +329,14 @@ def _hop(draft: Draft, target: Version) -> None:
     # The cluster version rises with the last of these members, which need not be the leader.
     old = [m for m in todo if minor_hop and _holds_back(m, draft.state, target)]
     for member in todo:
-        transfer_leadership(draft, base, member.host, target)
+        transfer_leadership(draft, "etcd", target, member.host, target)
         if old and member is old[-1]:
-            _add_soak_and_approval(draft, member, target, single=single)
-        draft.add(
-            f"{base}/upgrade/{member.host}",
-            _upgrade_action(draft, member, target),
-            why="Upgrades the last etcd member, keeping its data."
-            if member is todo[-1]
-            else _follower_description(member),
-            risk="" if single else _REDUCED_TOLERANCE_RISK,
-            disruption=_disruption(draft, member),
-        )
-    _converge(draft, target, keep=True)
+            _add_soak_and_approval(draft, member, target)
+        why = "Upgrades the last etcd member, keeping its data."
+        if member is not todo[-1]:
+            why = _follower_description(member)
+        _change_member(draft, member, target, why)
+    converge(draft, target, keep=True)
 
 
 def _disruption(draft: Draft, member: EtcdMember) -> str:
@@ -364,8 +352,7 @@ def _disruption(draft: Draft, member: EtcdMember) -> str:
     impact = "clients of this endpoint reconnect; writes pause for at most 150 ms"
     if minor_of(member.version or "") == ABORTS_REQUESTS_ON_STOP:
         impact += f"; etcd {ABORTS_REQUESTS_ON_STOP} can fail API requests that are in flight"
-    pods = stacked.static_pods_of(host, state)
-    if not {"etcd", API_SERVER} <= set(pods) or not stacked.is_only_etcd_endpoint(host, state):
+    if not stops_with_api_server(host, state):
         return impact
     impact = f"{impact}; the API server on the same host restarts"
     return with_api_server_impact(impact, host, state, draft.config)
@@ -387,10 +374,7 @@ def _is_minor_upgrade(state: ClusterState, target: Version) -> bool:
     return cluster is None or cluster < target.minor_line
 
 
-def _add_soak_and_approval(
-    draft: Draft, last: EtcdMember, target: Version, *, single: bool
-) -> None:
-    base = f"etcd/{target}"
+def _add_soak_and_approval(draft: Draft, last: EtcdMember, target: Version) -> None:
     pending = {m.host for m in _members_to_upgrade(draft, target)}
     guards = CheckpointCondition(
         component="etcd",
@@ -398,45 +382,43 @@ def _add_soak_and_approval(
         new=tuple(sorted(m.host for m in draft.state.members if m.host not in pending)),
         held_back=(last.host,),
     )
-    if not single and last.healthy:
+    note, has_peers = "", len(draft.state.voters) > 1
+    if has_peers and last.healthy:
         draft.before_soak = draft.frontier
-        draft.add(
-            f"{base}/soak",
-            Soak(scope="etcd", seconds=draft.config.policy.soak.etcd, condition=guards),
-            why=f"Monitors the cluster. Until {last.host} is upgraded, every member can be rolled "
-            "back to the old version.",
+        why = (
+            f"Monitors the cluster. Until {last.host} is upgraded, every member can be rolled back "
+            "to the old version."
         )
-    source = version_of("etcd", last, draft.state)
-    blocker = source and etcd.downgrade_blocker(target.minor_line, source)
-    add_finalization(
-        draft,
-        base,
-        [target],
-        Finalization(
-            approval=LAST_MEMBER,
-            consequence=f"Once the last member is upgraded, etcd's cluster version is "
-            f"{target.minor_line}, and the old binary can no longer start."
-            + (f" {blocker}" if blocker else ""),
-            condition=guards,
-        ),
-        ""
-        if single or last.healthy
-        else f"There is no soak, because an interrupted step already stopped the last member, "
-        f"{last.host}. To roll back instead, start the old binary on that host.",
-        prefer=last.host,  # It still runs the old binary, which can restore its own snapshots.
+        draft.soak(f"etcd/{target}/soak", "etcd", why, guards)
+    elif has_peers:
+        note = (
+            "There is no soak, because an interrupted step already stopped the last member, "
+            f"{last.host}. To roll back instead, start the old binary on that host."
+        )
+    consequence = (
+        f"Once the last member is upgraded, etcd's cluster version is {target.minor_line}, and the "
+        "old binary can no longer start."
     )
+    source = version_of("etcd", last, draft.state)
+    if source and (blocker := etcd.downgrade_blocker(target.minor_line, source)):
+        consequence += f" {blocker}"
+    # The last member still runs the old binary, which can restore its own snapshots.
+    prepare_finalization(draft, "etcd", [target], LAST_MEMBER, prefer=last.host)
+    add_finalization(draft, "etcd", target, LAST_MEMBER, consequence, guards, note)
 
 
-def _converge(
+def converge(
     draft: Draft,
     target: Version,
     *,
     down: bool = False,
     keep: bool = False,
     phase: Phase = "etcd",
+    step_id: str = "",
 ) -> None:
+    """Add the step that waits for the cluster version of `target`."""
     draft.add(
-        f"etcd/{target}/converge",
+        step_id or f"etcd/{target}/converge",
         ConvergeEtcd(minor=str(target.minor_line), down=down),
         why="Waits until all members report the same cluster version and their original IDs.",
         phase=phase,
@@ -447,37 +429,22 @@ def _converge(
 def _roll_back(draft: Draft, target: Version) -> None:
     """Add the steps that roll etcd members back to the old binary while keeping their current
     data."""
-    state = draft.state
-    todo = _members_not_at(state, target)
-    if any(m.downgrade_target for m in state.members):
-        _restart_with_older(draft, todo, target)
-        return
-    _stage_and_back_up(draft, todo, target)
+    todo = _members_not_at(draft.state, target)
+    if not any(m.downgrade_target for m in draft.state.members):
+        _stage_and_back_up(draft, todo, target)
     _restart_with_older(draft, todo, target)
 
 
 def _restart_with_older(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
-    _restart_each(
-        draft,
-        todo,
-        target,
-        "Returns the etcd member to the older version, keeping its data. Followers go first.",
-    )
-    _converge(draft, target, down=True, keep=bool(todo))
+    why = "Returns the etcd member to the older version, keeping its data. Followers go first."
+    _restart_each(draft, todo, target, why)
+    converge(draft, target, down=True, keep=bool(todo))
 
 
 def _restart_each(draft: Draft, todo: list[EtcdMember], target: Version, why: str) -> None:
-    """Add a step for each etcd member that restarts it at version `target`, first transferring
-    leadership to another member if necessary."""
     for member in todo:
-        transfer_leadership(draft, f"etcd/{target}", member.host, target)
-        draft.add(
-            f"etcd/{target}/upgrade/{member.host}",
-            _upgrade_action(draft, member, target),
-            why=why,
-            risk=_REDUCED_TOLERANCE_RISK,
-            disruption=_disruption(draft, member),
-        )
+        transfer_leadership(draft, "etcd", target, member.host, target)
+        _change_member(draft, member, target, why)
 
 
 def undo_downgrade(draft: Draft) -> None:
@@ -487,20 +454,11 @@ def undo_downgrade(draft: Draft) -> None:
     The cluster ran that version before, so there is no soak and no point of no return.
     """
     target, state = Version.parse(draft.target.etcd), draft.state
-    if any(m.downgrade_target for m in state.members):
-        draft.add(
-            "etcd/cancel-downgrade",
-            CancelEtcdDowngrade(),
-            why=(
-                "Cancels the etcd downgrade, which pins the cluster version to the older minor "
-                "version."
-            ),
-            keep=True,
-        )
+    _cancel_downgrade(draft)
     todo = _members_not_at(state, target)
     why = "Returns the etcd member to the newer version. Followers go first."
     _restart_each(draft, todo, target, why)
-    _converge(draft, target, keep=True)
+    converge(draft, target, keep=True)
 
 
 def _downgrade(draft: Draft, target: Version, highest: Version) -> None:
@@ -512,7 +470,7 @@ def _downgrade(draft: Draft, target: Version, highest: Version) -> None:
     todo = _members_not_at(state, target)
     _stage_and_back_up(draft, todo, target)
     if cluster_minor(state) != pending_cluster_minor(state):
-        _converge(draft, highest, keep=True)  # The last member was upgraded seconds ago.
+        converge(draft, highest, keep=True)  # The last member was upgraded seconds ago.
     if etcd_flags.has_downgrade_flag(str(target)):  # etcd 3.5 has no downgrade mode.
         for member in (m for m in todo if not machines.group_of(state, m.host)):
             _require_downgrade_flag(draft, member.host)
@@ -520,6 +478,7 @@ def _downgrade(draft: Draft, target: Version, highest: Version) -> None:
         draft.add(
             f"etcd/{target}/enable-downgrade",
             EnableEtcdDowngrade(minor=str(target.minor_line)),
+            phase="etcd",
             why="Enables the etcd downgrade, which lowers the storage version so that the older "
             "binary can start.",
             risk="The cluster version stays pinned until the downgrade is completed or canceled.",

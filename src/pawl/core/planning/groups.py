@@ -10,25 +10,20 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from pawl.core.model.actions import (
-    Finalization,
-    PublishTemplate,
-    ReplaceMachine,
-    Soak,
-    VerifyGroup,
-)
+from pawl.core.model.actions import PublishTemplate, ReplaceMachine, VerifyGroup
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine
+from pawl.core.model.plan import Phase
 from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.add_ons import with_version
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.version import Version
 from pawl.core.planning import maintenance
 from pawl.core.planning.api_server_stops import HTTP1_IMPACT
-from pawl.core.planning.backups import add_finalization, back_up
-from pawl.core.planning.draft import DRAIN_IMPACT, FINALIZE_APPROVAL, ROLLBACK_CAVEAT, Draft
+from pawl.core.planning.backups import back_up, finalize_control_plane
+from pawl.core.planning.draft import DRAIN_IMPACT, ROLLBACK_CAVEAT, Draft
 from pawl.core.planning.rollout import roll_out, rollout_order
 from pawl.core.rules.rollback_limits import api_server_versions
 
@@ -49,10 +44,8 @@ def plan_control_plane_groups(draft: Draft, target: Version, *, soaks: bool = Tr
         publish(draft, group, target)
         _replace(draft, group, host, target)
         if index == 0 and len(old) > 1 and needs_soak:
-            draft.soak_control_plane(
-                f"control-plane/{target}/soak",
-                why="Monitors the canary before the other control plane machines are replaced.",
-            )
+            why = "Monitors the canary before the other control plane machines are replaced."
+            draft.soak(f"control-plane/{target}/soak", "control-plane", why)
     for group in groups:
         _verify(draft, group, target)
     if is_upgrade:
@@ -68,8 +61,7 @@ def _guard_control_plane(draft: Draft, target: Version, running: Sequence[Versio
             f"After this step, the group can launch a {new} API server at any time. "
             + ROLLBACK_CAVEAT
         )
-        action = Finalization(approval=FINALIZE_APPROVAL, consequence=consequence)
-        add_finalization(draft, base, [target], action)
+        finalize_control_plane(draft, [target], consequence)
 
 
 def plan_worker_group(draft: Draft, group: Group, target: Version) -> None:
@@ -85,11 +77,8 @@ def plan_worker_group(draft: Draft, group: Group, target: Version) -> None:
     if nodes:
         _replace(draft, group, nodes[0].host, target)
     if nodes[1:] and current <= 1 and not draft.is_rollback:
-        draft.add(
-            f"{_prefix(group, target)}/soak",
-            Soak(scope="node", seconds=draft.config.policy.soak.node),
-            why=f"Monitors the canary of group {group.name} before other nodes are replaced.",
-        )
+        why = f"Monitors the canary of group {group.name} before other nodes are replaced."
+        draft.soak(f"{_prefix(group, target)}/soak", "node", why)
     if all(m.id for m in group.machines):
         roll_out(
             draft,
@@ -156,6 +145,7 @@ def publish(draft: Draft, group: Group, target: Version, source: str = "") -> No
     draft.add(
         f"{_prefix(group, target)}/publish",
         action,
+        phase=_phase(group),
         why=_describe_publish(config, group, str(target)),
         risk="Every machine that the group launches from now on uses this template.",
         keep=True,
@@ -220,6 +210,7 @@ def _replace(draft: Draft, group: Group, host: str, target: Version) -> None:
     draft.add(
         f"{_prefix(group, target)}/replace/{host}",
         action,
+        phase=_phase(group),
         why=f"Adds and verifies a new machine, then drains and deletes {old}."
         if group.surges
         else f"Drains and deletes {old}, then verifies its replacement.",
@@ -238,6 +229,7 @@ def _verify(draft: Draft, group: Group, target: Version) -> None:
             VerifyGroup(
                 group=group.name, role=group.role, source=published.source, target=str(target)
             ),
+            phase=_phase(group),
             why="Replaces any old machine that was launched after planning, checks the group, and "
             "restores its settings.",
             keep=True,
@@ -281,5 +273,9 @@ def _versions(draft: Draft, group: Group) -> list[Version]:
     return [Version.parse(version) for version in found if version]
 
 
+def _phase(group: Group) -> Phase:
+    return "nodes" if group.role == "worker" else group.role
+
+
 def _prefix(group: Group, target: Version) -> str:
-    return f"{'nodes' if group.role == 'worker' else group.role}/{target}/{group.name}"
+    return f"{_phase(group)}/{target}/{group.name}"

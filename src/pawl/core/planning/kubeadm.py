@@ -110,7 +110,7 @@ def plan_kubeadm_config(
     if host:
         why += f" kubeadm runs on {host} and also updates its other ConfigMaps and RBAC rules."
     action = SyncKubeadmConfig(source=source, target=str(release), host=host)
-    draft.add(f"{phase}/{release}/kubeadm-config", action, why=why)
+    draft.add(f"{phase}/{release}/kubeadm-config", action, phase=phase, why=why)
     if is_new_minor:
         _migrate_upgraded_kubelets(draft, release, phase)
 
@@ -127,6 +127,7 @@ def _migrate_upgraded_kubelets(draft: Draft, release: Version, phase: Phase) -> 
             draft.add(
                 f"{phase}/{release}/kubelet-config/{host.name}",
                 MigrateKubeletConfig(host=host.name, target=str(release)),
+                phase=phase,
                 why="Runs `kubeadm upgrade node`, because this kubelet was upgraded before "
                 "kubeadm's configuration. Nothing restarts.",
             )

@@ -8,16 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from pawl.core.model.actions import StageBinaries
+from pawl.core.model.actions import RenewCertificates
 from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.actions.maintenance import Maintenance
 from pawl.core.model.facts import stacked
 from pawl.core.model.facts.cluster import ClusterState, Node
-from pawl.core.model.plan import Step
+from pawl.core.model.plan import Phase, Step
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.hooks import HookConfig
 from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.planning.draft import Draft
+from pawl.core.rules import renewal
 from pawl.core.rules.container_runtime import planned_version
 
 CONTROL_PLANE_COMPONENTS = ("etcd", "kube-apiserver", *CONTROLLERS)
@@ -65,18 +66,34 @@ def stage_containerd(draft: Draft) -> None:
 
     They are added even if the binaries are already staged, because the configuration can change.
     """
+    why = (
+        "Stages containerd and checks that it accepts the host's configuration and keeps its "
+        "registry settings, before any component is stopped."
+    )
     with draft.parallel():
         for node in draft.state.nodes:
             if version := containerd_for(draft, node):
                 host = node.host or node.name
-                draft.add(
-                    f"containerd/{version}/stage/{host}",
-                    StageBinaries(host=host, component=CONTAINERD, version=version),
-                    phase="preflight",
-                    why="Stages containerd and checks that it accepts the host's configuration and "
-                    "keeps its registry settings, before any component is stopped.",
-                    keep=True,
-                )
+                step = f"containerd/{version}/stage/{host}"
+                draft.stage("preflight", host, CONTAINERD, version, why, step_id=step, keep=True)
+
+
+def renew_certificates(
+    draft: Draft, name: str, step_id: str, phase: Phase = "control-plane"
+) -> bool:
+    """Add the step that renews a host's certificates if any is due, and return whether one is."""
+    host = draft.state.host(name)
+    if not (host and renewal.due(host, draft.state, draft.target, draft.config)):
+        return False
+    draft.add(
+        step_id,
+        RenewCertificates(host=name),
+        phase=phase,
+        why="Renews the host's certificates. Its components load them when they restart in the "
+        "next steps.",
+        risk="kubeadm signs the certificates with the CAs on the host.",
+    )
+    return True
 
 
 def for_retirement(draft: Draft, node: Node) -> Maintenance:

@@ -11,16 +11,16 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from pawl.core.model.actions import DefragmentEtcd, MaintainNode, RenewCertificates, Soak
-from pawl.core.model.actions.maintenance import NO_MAINTENANCE
+from pawl.core.model.actions import DefragmentEtcd, MaintainNode, RenewCertificates
+from pawl.core.model.actions.maintenance import NO_MAINTENANCE, Maintenance
 from pawl.core.model.facts import edits, markers
 from pawl.core.model.facts.cluster import Host, Node
 from pawl.core.model.plan import Phase
 from pawl.core.planning import api_server_stops, maintenance
 from pawl.core.planning.backups import back_up
 from pawl.core.planning.draft import DRAIN_IMPACT, Draft
-from pawl.core.planning.nodes import NO_DRAIN_IMPACT
-from pawl.core.planning.rollout import roll_out, rollout_order
+from pawl.core.planning.nodes import CAPACITY_RISK, NO_DRAIN_IMPACT
+from pawl.core.planning.rollout import roll_back_pools, roll_out, rollout_order
 from pawl.core.rules import renewal
 from pawl.core.rules.container_runtime import planned_version
 
@@ -57,10 +57,16 @@ def plan_maintenance(draft: Draft) -> None:
 def roll_back_containerd(draft: Draft) -> None:
     """Add a step for each node whose containerd is not rolled back together with its kubelet."""
     nodes = [node for node in draft.state.nodes if maintenance.containerd_for(draft, node)]
-    for node in rollout_order(draft, nodes):
-        work = maintenance.for_node(draft, node)
-        action = MaintainNode(host=node.host or node.name, node=node.name, maintenance=work)
-        _add(draft, "control-plane" if work.components else "nodes", action)
+    state = draft.state
+    servers = [n for n in nodes if maintenance.components_of(n.host or n.name, state)]
+    # As in an upgrade, hosts with a control plane component change one at a time, in any pool.
+    first = [n for n in servers if markers.is_cordoned_by_pawl(n)]
+    for node in first:
+        _maintain_node(draft, node)
+    workers = [node for node in nodes if node not in servers]
+    roll_back_pools(draft, "rollback/containerd", workers, partial(_maintain_node, draft))
+    for node in rollout_order(draft, [n for n in servers if n not in first]):
+        _maintain_node(draft, node)
 
 
 def _validate(draft: Draft) -> None:
@@ -107,70 +113,56 @@ def _control_plane_host(draft: Draft, host: Host, node: Node | None) -> None:
     is_renewed = any(
         isinstance(s.action, RenewCertificates) and s.action.host == name for s in draft.steps
     )
-    if (
-        draft.target.renew_certificates
-        and not is_renewed
-        and renewal.due(host, draft.state, draft.target, draft.config)
-    ):
-        draft.add(
-            f"{phase}/maintain/renew/{name}",
-            RenewCertificates(host=name),
-            why="Renews the host's certificates. Its components load them in the next step.",
-            risk="kubeadm signs the certificates with the CAs on the host.",
-        )
+    is_requested, step = draft.target.renew_certificates, f"{phase}/maintain/renew/{name}"
+    if is_requested and not is_renewed and maintenance.renew_certificates(draft, name, step, phase):
         clients = tuple(c for c in maintenance.components_of(name, draft.state) if c != "etcd")
         work = replace(work, restart=True, components=work.components or clients)
     if work:
-        drained = node.name if node and is_due else ""
-        _add(draft, phase, MaintainNode(host=name, node=drained, maintenance=work))
+        _maintain_host(draft, phase, name, node.name if node and is_due else "", work)
 
 
 def _worker_pool(draft: Draft, pool: str, nodes: list[Node]) -> None:
     canary, *rest = nodes
-    _worker(draft, canary)
+    _maintain_node(draft, canary)
     if rest:
-        draft.add(
-            f"nodes/maintain/{pool}/soak",
-            Soak(scope="node", seconds=draft.config.policy.soak.node),
-            why=f"Monitors {canary.name}, the canary of pool {pool}, before other nodes change.",
-        )
-    roll_out(draft, f"nodes/maintain/{pool}", rest, partial(_worker, draft))
+        why = f"Monitors {canary.name}, the canary of pool {pool}, before other nodes change."
+        draft.soak(f"nodes/maintain/{pool}/soak", "node", why)
+    roll_out(draft, f"nodes/maintain/{pool}", rest, partial(_maintain_node, draft))
 
 
-def _worker(draft: Draft, node: Node) -> None:
+def _maintain_node(draft: Draft, node: Node) -> None:
     work = maintenance.for_node(draft, node)
-    _add(
-        draft, "nodes", MaintainNode(host=node.host or node.name, node=node.name, maintenance=work)
-    )
+    phase: Phase = "control-plane" if work.components else "nodes"
+    _maintain_host(draft, phase, node.host or node.name, node.name, work)
 
 
-def _add(draft: Draft, phase: Phase, action: MaintainNode) -> None:
-    host, components = action.host, action.maintenance.components
-    action = replace(action, drain=not action.node or draft.drains(action.node))
-    impacts = [DRAIN_IMPACT if action.drain else NO_DRAIN_IMPACT] if action.node else []
-    if "etcd" in components and len(draft.state.voters) < 3:
+def _maintain_host(draft: Draft, phase: Phase, host: str, node: str, work: Maintenance) -> None:
+    """Add the step that performs a host's maintenance. Without `node`, it drains nothing."""
+    drain = not node or draft.drains(node)
+    impacts = [DRAIN_IMPACT if drain else NO_DRAIN_IMPACT] if node else []
+    if "etcd" in work.components and len(draft.state.voters) < 3:
         impacts.append("the API is down during the restart, because etcd has no quorum")
-    elif api_server_stops.API_SERVER in components:
+    elif api_server_stops.API_SERVER in work.components:
         restart = "the API server restarts"
         impacts.append(
             api_server_stops.with_api_server_impact(restart, host, draft.state, draft.config)
         )
     draft.add(
-        f"{phase}/maintain/{action.node or host}",
-        action,
-        why=f"{draft.drain_verb(action.node)} the node, performs its maintenance, and uncordons it."
-        if action.node
+        f"{phase}/maintain/{node or host}",
+        MaintainNode(host=host, node=node, maintenance=work, drain=drain),
+        phase=phase,
+        why=f"{draft.drain_verb(node)} the node, performs its maintenance, and uncordons it."
+        if node
         else "Performs the host's maintenance without a drain.",
-        risk="Other nodes need spare capacity for the evicted pods."
-        if action.node and action.drain
-        else "",
+        risk=CAPACITY_RISK if node and drain else "",
         disruption="; ".join(impacts) or "none",
     )
 
 
 def _defragment(draft: Draft) -> None:
     """Add a snapshot and one step per member. The leader is last, so leadership moves only once."""
-    back_up(draft, "etcd/defragment/backup", "Takes an etcd snapshot before any member changes.")
+    why = "Takes an etcd snapshot before any member changes."
+    back_up(draft, "etcd/defragment/backup", why, phase="etcd")
     for member in sorted(draft.state.members, key=lambda m: (m.leader, m.host)):
         host = draft.state.host(member.host)
         if draft.target.nodes and not (host and draft.target.selects_host(host, draft.state)):
@@ -178,6 +170,7 @@ def _defragment(draft: Draft) -> None:
         draft.add(
             f"etcd/defragment/member/{member.host}",
             DefragmentEtcd(host=member.host),
+            phase="etcd",
             why="Moves leadership away from the member, and releases its unused disk space.",
             disruption="requests to this member wait until it has been defragmented",
         )

@@ -13,13 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pawl.core.model.actions import (
-    ReplaceMachine,
-    Soak,
-    StageBinaries,
-    UpgradeKubeProxy,
-    UpgradeNode,
-)
+from pawl.core.model.actions import ReplaceMachine, UpgradeKubeProxy, UpgradeNode
 from pawl.core.model.actions.checkpoints import FINAL_SOAK, CheckpointCondition
 from pawl.core.model.facts import machines, markers, stacked
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, Node
@@ -28,11 +22,12 @@ from pawl.core.model.version import Version
 from pawl.core.planning import add_ons, api_server_stops, groups, maintenance
 from pawl.core.planning.draft import DRAIN_IMPACT, STAGE_DESCRIPTION, Draft
 from pawl.core.planning.kubeadm import plan_kubeadm_config
-from pawl.core.planning.rollout import roll_out, rollout_order
+from pawl.core.planning.rollout import roll_back_pools, roll_out, rollout_order
 from pawl.core.rules import skew
 from pawl.core.rules.versions import version_of
 
 NO_DRAIN_IMPACT = "the node's pods stay on it, and their containers can restart"
+CAPACITY_RISK = "Other nodes need spare capacity for the evicted pods."
 
 
 def plan_nodes(draft: Draft, target: Version) -> None:
@@ -77,12 +72,8 @@ def _last_soak(draft: Draft, target: Version) -> None:
         isinstance(s.action, UpgradeNode | ReplaceMachine) and s.action.node for s in draft.steps
     )
     if checks_enabled and changed and policy.soak.node:
-        draft.add(
-            f"nodes/{target}/soak",
-            Soak(scope=FINAL_SOAK, seconds=policy.soak.node),
-            phase="verify",
-            why="Evaluates the metric checks for the last nodes before the run completes.",
-        )
+        why = "Evaluates the metric checks for the last nodes before the run completes."
+        draft.soak(f"nodes/{target}/soak", FINAL_SOAK, why)
 
 
 def _in_pool(draft: Draft, pool: str) -> list[Node]:
@@ -122,17 +113,13 @@ def _at_target(draft: Draft, pool: str, target: Version) -> tuple[str, ...]:
 
 
 def _soak(draft: Draft, pool: str, target: Version, canary: str) -> None:
-    draft.add(
+    upgraded = _at_target(draft, pool, target)
+    draft.soak(
         f"nodes/{target}/{pool}/soak",
-        Soak(
-            scope="node",
-            seconds=draft.config.policy.soak.node,
-            condition=CheckpointCondition(
-                component="kubelet", version=str(target), new=_at_target(draft, pool, target)
-            ),
-        ),
-        why=f"Monitors {canary}, the canary of pool {pool}, while it runs pods and before other "
-        "nodes are upgraded.",
+        "node",
+        f"Monitors {canary}, the canary of pool {pool}, while it runs pods and before other nodes "
+        "are upgraded.",
+        CheckpointCondition(component="kubelet", version=str(target), new=upgraded),
     )
 
 
@@ -143,39 +130,13 @@ def _too_new(draft: Draft, pool: str, target: Version) -> list[Node]:
 
 
 def roll_back_nodes(draft: Draft, nodes: Sequence[Node], target: Version) -> None:
-    """Add the steps that roll these nodes back to an older kubelet version.
-
-    The skew policy must allow that version. There is no canary, because the cluster ran the version
-    before. Nodes that are NotReady or that pawl left cordoned go first, and then the workers.
-    """
+    """Add the steps that return these nodes to an older kubelet, which the skew policy allows."""
 
     def add_steps(node: Node) -> None:
         draft.stage("nodes", node.host or node.name, "kubelet", target)
-        draft.add(
-            f"nodes/{target}/upgrade/{node.name}",
-            UpgradeNode(
-                node=node.name,
-                source=_kubelet_version(node, draft),
-                target=str(target),
-                restarts=_restarts(draft, node),
-                maintenance=maintenance.for_node(draft, node),
-                drain=draft.drains(node.name),
-            ),
-            why=f"{draft.drain_verb(node.name)} the node, restores its previous kubelet, and "
-            "uncordons it.",
-            risk="An older kubelet may not understand state that a newer minor version wrote.",
-            disruption=disruption(draft, node, _restarts(draft, node)),
-        )
+        _change_kubelet(draft, node, target, is_rollback=True)
 
-    pools: dict[str, list[Node]] = {}
-    for node in rollout_order(draft, nodes):
-        if markers.is_cordoned_by_pawl(node) or not node.ready:
-            add_steps(node)
-        else:
-            pools.setdefault(draft.state.pool_of(node), []).append(node)
-    for pool in sorted(pools, key=lambda p: (p == CONTROL_PLANE_POOL, p)):
-        ordered = rollout_order(draft, pools[pool])
-        roll_out(draft, f"rollback/{target}/{pool}", ordered, add_steps)
+    roll_back_pools(draft, f"rollback/{target}", nodes, add_steps)
 
 
 def stage_nodes_early(draft: Draft, target: Version) -> None:
@@ -189,12 +150,10 @@ def stage_nodes_early(draft: Draft, target: Version) -> None:
 
 def _stage(draft: Draft, phase: Phase, pool: str, target: Version, why: str) -> None:
     """Add the staging steps of a pool that the plan does not have yet."""
-    planned = {s.action for s in draft.steps if isinstance(s.action, StageBinaries)}
     for node in sorted(_selected(draft, pool), key=lambda n: n.name):
         for component in ("kubelet", "kube-proxy"):
             host, current = node.host or node.name, version_of(component, node, draft.state)
-            action = StageBinaries(host=host, component=component, version=str(target))
-            if current is not None and current < target and action not in planned:
+            if current is not None and current < target:
                 draft.stage(phase, host, component, target, why)
 
 
@@ -212,42 +171,47 @@ def _in_place(
         _stage(draft, "nodes", pool, target, STAGE_DESCRIPTION)
     upgraded = len(_at_target(draft, pool, target))
     if upgraded == 0:
-        _upgrade(draft, pool, todo[0], target)
+        _change_kubelet(draft, todo[0], target)
         rest, canary = todo[1:], todo[0].name
     else:
         rest, canary = todo, "the first node"
     if rest and upgraded <= 1 and pool != CONTROL_PLANE_POOL:
         _soak(draft, pool, target, canary)
-    roll_out(draft, f"nodes/{target}/{pool}", rest, lambda n: _upgrade(draft, pool, n, target))
+    roll_out(draft, f"nodes/{target}/{pool}", rest, lambda n: _change_kubelet(draft, n, target))
 
 
-def _upgrade(draft: Draft, pool: str, node: Node, target: Version) -> None:
-    """Add the step that upgrades one node in place."""
-    restarts = _restarts(draft, node)
+def _change_kubelet(
+    draft: Draft, node: Node, target: Version, *, is_rollback: bool = False
+) -> None:
+    """Add the step that drains one node and changes its kubelet in place."""
+    state, verb = draft.state, draft.drain_verb(node.name)
+    restarts = stacked.static_pods_of(node.host or node.name, state)
+    risks = [CAPACITY_RISK] if draft.drains(node.name) else []
+    if is_rollback:
+        why = f"{verb} the node, restores its previous kubelet, and uncordons it."
+        risks.append("An older kubelet may not understand state that a newer minor version wrote.")
+    elif markers.is_cordoned_by_pawl(node):
+        why = "Upgrades this node first, because an interrupted step left it cordoned."
+    else:
+        pool = state.pool_of(node)
+        why = f"{verb} the node (pool {pool}), upgrades its kubelet, and uncordons it."
+    runs_kubeadm = draft.config.layout.supports.kubeadm_phases and not is_rollback
     draft.add(
         f"nodes/{target}/upgrade/{node.name}",
         UpgradeNode(
             node=node.name,
-            source=_kubelet_version(node, draft),
+            source=str(version_of("kubelet", node, state) or ""),
             target=str(target),
             restarts=restarts,
-            kubeadm="node" if draft.config.layout.supports.kubeadm_phases else "",
+            kubeadm="node" if runs_kubeadm else "",
             maintenance=maintenance.for_node(draft, node),
             drain=draft.drains(node.name),
         ),
-        why="Upgrades this node first, because an interrupted step left it cordoned."
-        if markers.is_cordoned_by_pawl(node)
-        else f"{draft.drain_verb(node.name)} the node (pool {pool}), upgrades its kubelet, and "
-        "uncordons it.",
-        risk="Other nodes need spare capacity for the evicted pods."
-        if draft.drains(node.name)
-        else "",
+        phase="nodes",
+        why=why,
+        risk=" ".join(risks),
         disruption=disruption(draft, node, restarts),
     )
-
-
-def _restarts(draft: Draft, node: Node) -> tuple[str, ...]:
-    return stacked.static_pods_of(node.host or node.name, draft.state)
 
 
 def disruption(draft: Draft, node: Node, restarts: tuple[str, ...]) -> str:
@@ -299,10 +263,6 @@ def _add_ons(draft: Draft, target: Version) -> tuple[str, ...]:
     return before
 
 
-def _kubelet_version(node: Node, draft: Draft) -> str:
-    return str(version_of("kubelet", node, draft.state) or "")
-
-
 def _plan_kube_proxies(draft: Draft, pool: str, target: Version) -> None:
     todo = []
     for node in _selected(draft, pool):
@@ -326,6 +286,7 @@ def plan_kube_proxy(draft: Draft, node: Node, target: Version) -> None:
     draft.add(
         f"add-ons/{target}/kube-proxy/{host}",
         UpgradeKubeProxy(host=host, source=str(current or ""), target=str(target)),
+        phase="add-ons",
         why="Restarts kube-proxy with this version. It must not be newer than any API server.",
         disruption="existing Service connections are kept; Service updates lag by a few seconds",
     )

@@ -30,6 +30,7 @@ from pawl.core.model.actions import (
     CheckRollbackReadiness,
     Finalization,
     InstallAddOn,
+    MaintainNode,
     MoveEtcdLeader,
     Preflight,
     PublishTemplate,
@@ -62,6 +63,7 @@ from pawl.core.planning.downgrade import plan_downgrade, reverts_finalization
 from pawl.core.planning.downtime import announce_downtime, with_downtime
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.etcd import complete_etcd, plan_etcd
+from pawl.core.planning.hops import hop_release
 from pawl.core.planning.kubespray import uses_kubespray, with_inventory
 from pawl.core.planning.maintenance_steps import plan_maintenance
 from pawl.core.planning.node_selection import (
@@ -436,8 +438,16 @@ def _steps(draft: Draft) -> None:
     if draft.is_rollback:
         plan_downgrade(draft)
         why = "Verifies that every component runs its previous version."
-        draft.add("verify", VerifyUpgrade(), why=why)
-        return
+    else:
+        _upgrade(draft)
+        why = (
+            "Verifies that every component runs its new version and that pawl has reverted its "
+            "temporary changes."
+        )
+    draft.add("verify", VerifyUpgrade(), phase="verify", why=why)
+
+
+def _upgrade(draft: Draft) -> None:
     if not interrupted.out_of_service(draft.state, draft.target):  # else, end the outage first
         maintenance.stage_containerd(draft)
     add_ons.plan_configured_add_ons(draft, "before")
@@ -448,12 +458,6 @@ def _steps(draft: Draft) -> None:
     plan_maintenance(draft)
     add_ons.plan_configured_add_ons(draft, "after")
     kubeadm.plan_kubeadm_config(draft, None, "verify")
-    draft.add(
-        "verify",
-        VerifyUpgrade(),
-        why="Verifies that every component runs its new version and that pawl has reverted its "
-        "temporary changes.",
-    )
 
 
 def _with_preflight(steps: list[Step]) -> tuple[Step, ...]:
@@ -482,16 +486,17 @@ def _with_unique_approvals(steps: tuple[Step, ...]) -> tuple[Step, ...]:
     """
     counts = Counter(s.approval for s in steps if s.approval)
 
-    def own(step: Step) -> Step:
+    def own(index: int, step: Step) -> Step:
         if counts[step.approval] < 2 or not step.approval:
             return step
-        name = f"{step.approval}-{step.id.split('/')[1]}"
         action = step.action
+        suffix = "maintain" if isinstance(action, MaintainNode) else hop_release(steps, index)
+        name = f"{step.approval}-{suffix}"
         if isinstance(action, Finalization):
             action = msgspec.structs.replace(action, approval=name)
         return msgspec.structs.replace(step, action=action, approval=name)
 
-    return tuple(own(s) for s in steps)
+    return tuple(own(index, step) for index, step in enumerate(steps))
 
 
 def _kubernetes(draft: Draft, target: Version) -> None:

@@ -186,7 +186,8 @@ def add_machine_repairs(draft: Draft) -> None:
                 "P008",
             )
         if quorum.has_quorum(state):
-            back_up(draft, f"{_phase(group.role)}/{release}/backup", _SNAPSHOT_REASON)
+            phase = _phase(group.role)
+            back_up(draft, f"{phase}/{release}/backup", _SNAPSHOT_REASON, phase=phase)
         groups.publish(draft, group, version, source=source)
         for machine in broken if has_api else _needed_for_api(state, group, broken):
             draft.add(

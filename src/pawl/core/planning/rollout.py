@@ -101,6 +101,24 @@ def roll_out(
         draft.frontier = tuple(dict.fromkeys(last_steps)) or after_first
 
 
+def roll_back_pools(
+    draft: Draft, name: str, nodes: Sequence[Node], add_steps: Callable[[Node], None]
+) -> None:
+    """Add the steps of a rollback for nodes of any pool, with the concurrency of an upgrade.
+
+    There is no canary, because the cluster ran the version before. Nodes that are NotReady or that
+    pawl left cordoned go first, then the workers, and then the control plane.
+    """
+    pools: dict[str, list[Node]] = {}
+    for node in rollout_order(draft, nodes):
+        if markers.is_cordoned_by_pawl(node) or not node.ready:
+            add_steps(node)
+        else:
+            pools.setdefault(draft.state.pool_of(node), []).append(node)
+    for pool in sorted(pools, key=lambda p: (p == CONTROL_PLANE_POOL, p)):
+        roll_out(draft, f"{name}/{pool}", rollout_order(draft, pools[pool]), add_steps)
+
+
 def _record_limit(draft: Draft, nodes: Sequence[Node], setting: LimitSetting) -> int:
     """Return the concurrency limit of the nodes' pool, and record it for the plan's summary."""
     pool = draft.state.pool_of(nodes[0])

@@ -205,7 +205,10 @@ class RunOutages:
         spans = merge_intervals(
             [span for probe in probes for span in probe.announced_outages]
             if is_probed or not self._api_steps
-            else [Interval(o.at, o.until) for o in planned_outages(self._events, self._end)]
+            else [
+                Interval(o.at, o.until)
+                for o in planned_outages(self._plan, self._events, self._end)
+            ]
         )
         for row in self._step_totals(API, spans, self._plan.api_downtime):
             yield row if is_probed else replace(row, result="announced", is_upper_bound=True)

@@ -43,7 +43,7 @@ def follow_ups(
     """
     tasks = [
         f"Restore SSH access to host {i.subject}. It was still unreachable when the run ended."
-        for i in incidents(events)
+        for i in incidents(plan, events)
         if i.kind == "lost host" and i.until is None
     ]
     if not completed:

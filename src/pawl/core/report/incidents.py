@@ -13,6 +13,7 @@ import msgspec
 from pawl.core.model import events as journal
 from pawl.core.model.events import AnyEvent, HostStatus, Rollback
 from pawl.core.model.holder import describe_holder
+from pawl.core.model.plan import Plan
 from pawl.core.model.plural import counted
 
 Kind = Literal[
@@ -54,9 +55,9 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True):
         return self.detail.endswith(f"{_REBOOTED}.")
 
 
-def incidents(events: Sequence[AnyEvent]) -> list[Incident]:
+def incidents(plan: Plan, events: Sequence[AnyEvent]) -> list[Incident]:
     """Return the incidents in the journal of one run, oldest first."""
-    collected = [*_step_incidents(events), *_host_incidents(events), *_run_incidents(events)]
+    collected = [*_step_incidents(events), *_host_incidents(plan, events), *_run_incidents(events)]
     return sorted(collected, key=lambda incident: incident.at)
 
 
@@ -139,11 +140,12 @@ def _completion_time(events: Sequence[AnyEvent], index: int, step: str) -> float
     )
 
 
-def _host_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
+def _host_incidents(plan: Plan, events: Sequence[AnyEvent]) -> Iterator[Incident]:
     """Yield an incident for each host that became unreachable or rebooted, except for machines that
     the run replaces or reboots."""
     replacing: dict[str, str] = {}
     removed: set[str] = set()
+    hosts = {step.id: (step.action.host, step.action.node) for step in plan.steps}
     lost: dict[str, float] = {}
 
     def outage(host: str, until: float | None, detail: str) -> Incident:
@@ -160,7 +162,7 @@ def _host_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
                 removed.add(host)
         elif isinstance(event, journal.StepDone):
             # A host that was lost before this process started has no event for its return.
-            for host in [h for h in lost if event.step.endswith(f"/{h}")]:
+            for host in [h for h in lost if h in hosts.get(event.step, ())]:
                 yield outage(host, event.at, "")
             replacing = {host: step for host, step in replacing.items() if step != event.step}
         if isinstance(event, HostStatus):

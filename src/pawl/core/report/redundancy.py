@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from pawl.core.model import events as journal
 from pawl.core.model.durations import format_duration
 from pawl.core.model.events import AnyEvent, Rollback
+from pawl.core.model.plan import Plan
 from pawl.core.model.probe_records import Interval
 from pawl.core.report.incidents import Incident
 from pawl.core.report.measured import MIN_LEADERLESS_SECONDS, EtcdStats, ProbeResults
 from pawl.core.scheduling.predict import busy_seconds
 
 ETCD, API_SERVER = "etcd", "kube-apiserver"
-_ETCD_STEPS = ("etcd/", "rollback/etcd/")
 DISRUPTING_EFFECTS = {"drain-balancer": API_SERVER}
 """Maps each operation that takes a control plane component out of service, other than `stop`, to
 the component that it affects."""
@@ -61,6 +61,7 @@ class Redundancy(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def redundancy(
+    plan: Plan,
     events: Sequence[AnyEvent],
     measured: ProbeResults | None,
     lost_hosts: Sequence[Incident],
@@ -72,13 +73,14 @@ def redundancy(
     because an outage counts until pawl has verified the component.
 
     Args:
+        plan: The plan of the run.
         events: The journal of the run.
         measured: The prober's results, if it ran.
         lost_hosts: The incidents in which a host was unreachable.
         hosts: The names of the hosts that run each component.
     """
     end = max(event.at for event in events)
-    outages = [*planned_outages(events, end)]
+    outages = [*planned_outages(plan, events, end)]
     outages += [
         Outage(component=component, host=i.subject, at=i.at, seconds=(i.until or end) - i.at)
         for i in lost_hosts
@@ -121,7 +123,7 @@ def with_member_hosts(measured: ProbeResults | None, ids: Mapping[str, str]) -> 
 
 
 def unplanned_etcd_outages(
-    events: Sequence[AnyEvent], etcd: EtcdStats, announced: Sequence[Interval]
+    plan: Plan, events: Sequence[AnyEvent], etcd: EtcdStats, announced: Sequence[Interval]
 ) -> Iterator[Incident]:
     """Yield an incident for each measured outage of an etcd member that the run had not stopped,
     unless it started during `announced` downtime, and for each period without any etcd write."""
@@ -134,7 +136,9 @@ def unplanned_etcd_outages(
                 subject=ETCD,
                 detail="No etcd member acknowledged a write from the prober.",
             )
-    stops = [o for o in planned_outages(events, max(e.at for e in events)) if o.component == ETCD]
+    stops = [
+        o for o in planned_outages(plan, events, max(e.at for e in events)) if o.component == ETCD
+    ]
     details = {
         **dict.fromkeys(etcd.down, "did not respond to the prober, and pawl had not stopped it"),
         **dict.fromkeys(etcd.leaderless, "had no leader, so it could not serve requests"),
@@ -152,17 +156,18 @@ def unplanned_etcd_outages(
             )
 
 
-def planned_outages(events: Sequence[AnyEvent], end: float) -> Iterator[Outage]:
+def planned_outages(plan: Plan, events: Sequence[AnyEvent], end: float) -> Iterator[Outage]:
     """Yield the intervals from when a run took a component out of service until it verified that
     the component was back."""
     out: dict[tuple[str, str], journal.EffectIntended] = {}
+    etcd_steps = {step.id for step in plan.steps if step.phase == "etcd"}
     for event in events:
         if isinstance(event, journal.EffectIntended):
             host, _, component = event.target.split(" ")[0].partition("/")
             component = (
                 component if event.effect == "stop" else DISRUPTING_EFFECTS.get(event.effect, "")
             )
-            if event.effect == "retire-machine" and event.step.startswith(_ETCD_STEPS):
+            if event.effect == "retire-machine" and event.step in etcd_steps:
                 component = ETCD
             if component in (ETCD, API_SERVER):
                 out.setdefault((host, component), event)

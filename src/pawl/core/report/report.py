@@ -229,7 +229,7 @@ def build(
     changes = list_temporary_changes(events)
     drains = tuple(event.times for event in of_type(events, Drained))
     run_events = [e for e in events if e.run == started.run]
-    unplanned = with_disconnections(incidents(run_events), measured)
+    unplanned = with_disconnections(incidents(plan, run_events), measured)
     figures = evaluate_indicators(
         measured,
         unreverted_changes=sum(r.reverted_at is None for r in changes),
@@ -244,7 +244,9 @@ def build(
     if applications or plan.source.versions.get(API_SERVER):  # not a standalone etcd cluster
         availability.append(availability_indicator(applications, run_events, windows["watch"]))
     if measured and measured.etcd:
-        unplanned += unplanned_etcd_outages(run_events, measured.etcd, windows.get("etcd", ()))
+        unplanned += unplanned_etcd_outages(
+            plan, run_events, measured.etcd, windows.get("etcd", ())
+        )
     unplanned = sorted([*unplanned, *outage_incidents(applications)], key=lambda i: i.at)
     lost_hosts = [incident for incident in unplanned if incident.kind == "lost host"]
     hosts = {ETCD: set(plan.source.members)}
@@ -301,7 +303,7 @@ def build(
         metric_checks=gates,
         packs=packs,
         incidents=tuple(unplanned),
-        redundancy=redundancy(run_events, measured, lost_hosts, hosts),
+        redundancy=redundancy(plan, run_events, measured, lost_hosts, hosts),
         follow_ups=follow_ups(
             plan, run_events, changes, layout or LayoutConfig(), completed=outcome == "done"
         ),

@@ -15,6 +15,7 @@ from pawl.core.model.similar_findings import merge_reasons
 from pawl.core.model.text import code, markdown
 from pawl.core.model.version import Minor
 from pawl.core.planning import overview, render
+from pawl.core.planning.hops import release_of
 from pawl.core.planning.kubectl import kubectl_advice
 from pawl.core.report.markdown import with_commands
 from pawl.core.scheduling import predict
@@ -171,7 +172,7 @@ def _phase(steps: Sequence[Step], digest: str) -> Iterator[str]:
         if isinstance(step.action, Preflight | Soak | VerifyUpgrade):
             checks.append(f"`{step.id}` ({format_duration(step.seconds)}): {step.why}")
         else:
-            similar["/".join(step.id.split("/")[:2]), step.why].append(step)
+            similar[release_of(step), step.why].append(step)
     yield from _section("**Steps**", map(_describe_similar, similar.values()), tasks=True)
     yield from _section("**Checks**", checks)
     yield from _section(

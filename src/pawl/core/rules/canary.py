@@ -13,10 +13,6 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Minor
 from pawl.core.rules.versions import version_of
 
-BACKUP = "backup-before-canary"
-"""The suffix of the ID of the step that takes an etcd snapshot before the canary API server is
-upgraded."""
-
 
 def canary_host(state: ClusterState, minor: Minor) -> str | None:
     """Return the host of the canary API server for this minor version, or None if there is none.

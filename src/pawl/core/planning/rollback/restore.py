@@ -21,20 +21,20 @@ import posixpath
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from importlib import resources
-from itertools import dropwhile
 from typing import Literal
 
 import msgspec
 
-from pawl.core.model.actions import StageBinaries, UpgradeApiServer
+from pawl.core.model.actions import UpgradeApiServer
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import BackupRecord
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.plan import Plan, Step
+from pawl.core.model.plan import Plan
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning.api_server_stops import API_SERVER
 from pawl.core.planning.draft import Draft
+from pawl.core.planning.hops import hop_of
 from pawl.core.planning.rollback import pods
 
 RestoredVersions = Mapping[tuple[str, str], str]
@@ -131,17 +131,17 @@ def versions_after_restore(
     version that they ran before the snapshot's hop.
     """
     versions = {("etcd", m.host): snapshot.backup.etcd for m in state.members}
-    hop = f"{snapshot.backup.step.rpartition('/')[0]}/"
-    first_upgrades: dict[str, Step] = {}
-    for step in dropwhile(lambda step: not step.id.startswith(hop), plan.steps):
+    hop = hop_of(plan, snapshot.backup.step)
+    first_upgrades: dict[str, UpgradeApiServer] = {}
+    for step in hop.steps:
         if isinstance(step.action, UpgradeApiServer):
-            first_upgrades.setdefault(step.action.host, step)
+            first_upgrades.setdefault(step.action.host, step.action)
     for server in state.api_servers:
         upgrade = first_upgrades.get(server.host)
-        if upgrade is None or not (source := upgrade.action.source):
+        if upgrade is None or not (source := upgrade.source):
             continue
         selected = state.installed(server.host, API_SERVER).selected_version
-        if upgrade.id.startswith(hop) or selected not in ("", source):
+        if upgrade.target == hop.release or selected not in ("", source):
             controllers = [c.component for c in state.controllers if c.host == server.host]
             versions |= {(c, server.host): source for c in (API_SERVER, *controllers)}
     return versions
@@ -153,11 +153,13 @@ def stage_restored_versions(draft: Draft, versions: RestoredVersions) -> None:
         facts = draft.state.host(host)
         if facts is None or facts.group or facts.component(component).selected_version == version:
             continue  # The host is replaced, or already has this version.
-        draft.add(
-            f"restore/stage/{component}/{host}",
-            StageBinaries(host=host, component=component, version=version),
-            phase="etcd" if component == "etcd" else "control-plane",
-            why="Stages the binary that will run after the snapshot is restored.",
+        draft.stage(
+            "etcd" if component == "etcd" else "control-plane",
+            host,
+            component,
+            version,
+            "Stages the binary that will run after the snapshot is restored.",
+            step_id=f"restore/stage/{component}/{host}",
         )
 
 
