@@ -17,7 +17,8 @@ from typing import Any
 
 import msgspec
 
-from pawl.app.planning.plan import Goal, plan
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan
 from pawl.app.run import run
 from pawl.app.session.complete import Session
 from pawl.core.adapters.observer import LiveObserver

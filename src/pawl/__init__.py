@@ -12,7 +12,7 @@ __version__ = "0.5.0"
 
 if TYPE_CHECKING:
     from pawl.app.operator_commands import approve as approve
-    from pawl.app.planning.plan import Goal as Goal
+    from pawl.app.planning.goal import Goal as Goal
     from pawl.app.planning.plan import plan as plan
     from pawl.app.rehearsals.rehearse import rehearse as rehearse
     from pawl.app.reporting.report import report_on as report_on
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from pawl.app.wiring import open_session as open_session
 else:
     _MODULE_BY_EXPORT = {
-        "Goal": "planning.plan",
+        "Goal": "planning.goal",
         "Progress": "runs.progress",
         "approve": "operator_commands",
         "open_session": "wiring",

@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from pawl.app.planning.goal import Goal
 from pawl.app.planning.helm_charts import preview_charts, with_charts
-from pawl.app.planning.plan import Goal, plan, plan_with_state
+from pawl.app.planning.plan import plan, plan_with_state
 from pawl.core.model.actions import InstallAddOn
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.add_ons import at_release

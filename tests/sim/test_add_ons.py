@@ -8,7 +8,7 @@ from itertools import count, groupby
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.planning.plan import Goal
+from pawl.app.planning.goal import Goal
 from pawl.app.planning.plan import plan as compute_plan
 from pawl.app.rollback import plan_node_rollback
 from pawl.core.model.errors import Refused

@@ -10,7 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.operator_commands import approve
-from pawl.app.planning.plan import Goal, plan
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan
 from pawl.app.rollback import run_rollback
 from pawl.app.rollback_selection import find_rollback
 from pawl.app.run import run

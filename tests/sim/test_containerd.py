@@ -7,7 +7,8 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.planning.plan import Goal, plan
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan
 from pawl.core.model.events import Rollback, of_type
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target

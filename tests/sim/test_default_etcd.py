@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from pawl.app.gitops import versions_file
 from pawl.app.gitops.desired_plan import plan_for_versions
-from pawl.app.planning.plan import Goal, compute_plan, plan, plan_with_state
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan, plan_with_state
 from pawl.app.planning.plan_verification import verified_plan
 from pawl.app.runs.progress import SILENT
 from pawl.core.model.errors import ArtifactError, ConfigError, Refused
@@ -20,6 +21,7 @@ from pawl.core.release_data.store import default_release_data
 from pawl.core.rules.default_etcd import DEFAULT, required
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
+from support.computed_plans import computed_plan
 from support.sim.harness import build_plan as simulated_plan
 from support.sim.harness import run_plan, virtual
 
@@ -57,7 +59,7 @@ def messages(upgrade_plan: Plan) -> dict[str, str]:
 def test_default_etcd_version(kubernetes: str, etcd: str, goal: Goal, expected: str) -> None:
     async def make() -> Plan:
         sim = cluster(kubernetes, etcd)
-        return await compute_plan(goal, sim.config, sim.state(), newest_releases=KNOWN)
+        return await computed_plan(goal, sim.config, sim.state(), newest_releases=KNOWN)
 
     upgrade_plan = run_virtual(make())
     assert upgrade_plan.target.etcd == expected
@@ -110,7 +112,7 @@ async def test_only_refusals_caused_by_the_default_name_the_opt_out() -> None:
     state = sim.state()
     state = replace(state, members=tuple(replace(m, alarms=("NOSPACE",)) for m in state.members))
     with pytest.raises(Refused) as refused:
-        await compute_plan(GOAL, sim.config, state, newest_releases=KNOWN)
+        await computed_plan(GOAL, sim.config, state, newest_releases=KNOWN)
     hinted = {reason.split()[0]: HINT in reason for reason in refused.value.reasons}
     assert (hinted["PAWL-E012"], hinted["PAWL-E003"]) == (True, False)
 
@@ -124,7 +126,7 @@ async def test_missing_artifact_of_the_default_names_the_opt_out() -> None:
 
     sim = cluster()
     with pytest.raises(ArtifactError, match=HINT):
-        await compute_plan(GOAL, sim.config, sim.state(), newest_releases=KNOWN, pin=missing)
+        await computed_plan(GOAL, sim.config, sim.state(), newest_releases=KNOWN, pin=missing)
 
 
 @pytest.mark.parametrize("etcd", ["", "keep"])
@@ -163,7 +165,7 @@ def test_cluster_with_kubeadms_own_etcd_gets_a_plan_for_the_next_minor(minor: in
 
     async def make() -> Plan:
         sim = cluster(f"1.{minor}.0", str(source))
-        return await compute_plan(
+        return await computed_plan(
             Goal(kubernetes=f"1.{minor + 1}"), sim.config, sim.state(), newest_releases=KNOWN
         )
 
@@ -175,7 +177,7 @@ def test_cluster_with_kubeadms_own_etcd_gets_a_plan_for_the_next_minor(minor: in
 @virtual
 async def test_run_of_several_minors_ends_with_the_default_etcd() -> None:
     sim = cluster("1.31.4", "3.5.15")
-    upgrade_plan = await compute_plan(
+    upgrade_plan = await computed_plan(
         Goal(kubernetes="1.34.3"), sim.config, sim.state(), newest_releases=KNOWN
     )
     result = await run_plan(

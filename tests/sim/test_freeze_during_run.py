@@ -12,7 +12,8 @@ import yaml
 from msgspec.structs import replace
 
 from pawl.app.operator_commands import approve, run_now
-from pawl.app.planning.plan import Goal, plan
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan
 from pawl.app.run import run
 from pawl.app.runs.progress import Progress
 from pawl.app.session.complete import Session

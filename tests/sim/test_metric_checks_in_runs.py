@@ -10,7 +10,8 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.planning.plan import Goal, plan_with_state
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan_with_state
 from pawl.app.reporting.report import promotion_blocker
 from pawl.app.rollback import plan_node_rollback
 from pawl.app.runs.execution import execute_plan

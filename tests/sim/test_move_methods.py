@@ -8,7 +8,8 @@ from math import inf
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.planning.plan import Goal, plan_with_state
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan_with_state
 from pawl.app.reporting.report import report_on
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION
 from pawl.core.engine.effects import Effect

@@ -8,7 +8,8 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.planning.plan import Goal, plan
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan
 from pawl.core.decision.completion import SNAPSHOT_MAX_AGE_SECONDS
 from pawl.core.model.actions import Finalization
 from pawl.core.model.errors import StepFailed

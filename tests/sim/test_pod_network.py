@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pawl.app.operator_commands import accept_regressions
-from pawl.app.planning.plan import Goal
+from pawl.app.planning.goal import Goal
 from pawl.app.planning.plan import plan as compute_plan
 from pawl.app.reporting.report import report_on
 from pawl.core.model.events import Aborted, NetworkBaseline, Resumed

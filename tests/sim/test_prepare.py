@@ -8,7 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.operator_commands import approve
-from pawl.app.planning.plan import Goal, plan
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan
 from pawl.app.prepare import prepare
 from pawl.app.run import run
 from pawl.core.decision.approvals import approval_names

@@ -18,7 +18,8 @@ from msgspec.structs import replace
 from pawl.app.gitops.applying import apply_merged
 from pawl.app.gitops.proposing import propose
 from pawl.app.operator_commands import approve
-from pawl.app.planning.plan import Goal, plan
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan
 from pawl.app.rehearsals.rehearse import Sandbox, rehearse
 from pawl.app.reporting.report import report_on
 from pawl.app.run import run

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 from msgspec.structs import asdict, replace
 
-from pawl.app.planning.plan import Goal, plan_with_state
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan_with_state
 from pawl.app.rollback_selection import find_rollback
 from pawl.check.changelog.facts import ApiFacts
 from pawl.core.model.errors import Refused, Unreachable

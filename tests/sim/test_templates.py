@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.app.planning.plan import Goal, plan
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan
 from pawl.app.reporting.report import report_on
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.groups import GroupProblem

@@ -7,7 +7,8 @@ from msgspec.structs import replace
 
 from pawl.app.gitops.desired_plan import plan_for_versions
 from pawl.app.operator_commands import approve
-from pawl.app.planning.plan import Goal, plan
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan
 from pawl.app.run import run
 from pawl.core.decision.approvals import approval_names
 from pawl.core.model.errors import Refused

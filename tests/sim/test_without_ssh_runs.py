@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from pawl.app.check.waivers import load_if_exists
 from pawl.app.operator_commands import pause
 from pawl.app.planning import own_plans
-from pawl.app.planning.plan import Goal, plan
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan
 from pawl.app.rollback import run_rollback
 from pawl.app.rollback_selection import find_rollback
 from pawl.app.run import resume, run

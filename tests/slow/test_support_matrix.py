@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from support_matrix import Upgrade, simulated_upgrades
 
 from lab.kubeadm.kubespray import BINARIES
-from pawl.app.planning.plan import Goal, plan
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan
 from pawl.app.run import run
 from pawl.core.model.actions import Soak
 from pawl.core.model.settings.layout import LayoutConfig

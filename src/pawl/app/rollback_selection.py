@@ -175,11 +175,12 @@ async def select_rollback(
             remedy = f"To attempt it regardless:\n    pawl rollback --to {target.kubernetes}"
             raise Refused([f"PAWL-P008 {failure} {remedy}"])
         target = _without_reached_parts(target, history, run)
-        plan = await plan_for_target(cluster, state, target, origin, report, is_preview=is_preview)
+        warnings = [*_history_warnings(cluster, history, target, reverted)]
+        plan = await plan_for_target(
+            cluster, state, target, origin, report, is_preview=is_preview, warnings=warnings
+        )
     except Refused as refused:
         raise Refused([*refused.reasons, *map(str, alternatives)], refused.blockers) from None
-    if plan and (warnings := [*_history_warnings(cluster, history, target, reverted)]):
-        plan = replace(plan, findings=(*plan.findings, *warnings)).with_digest()
     return replace(selection, plan=plan)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import cast, get_args
 
-from pawl.app.planning.plan import PARTS, Goal
+from pawl.app.planning.goal import PARTS, Goal
 from pawl.app.planning.releases import is_release
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.plan import KEEP

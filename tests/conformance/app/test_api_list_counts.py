@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 
 from pawl.app.check.notify import scan_and_notify
-from pawl.app.planning.plan import Goal, plan
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan
 from pawl.app.reporting.status import status
 from pawl.app.session.complete import Session
 from pawl.core.adapters.kube.objects import METADATA_LIST, IgnoredResponse

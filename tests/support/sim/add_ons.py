@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from pawl.app.planning.plan import Goal
+from pawl.app.planning.goal import Goal
 from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.facts.workloads import HelmRelease
 from pawl.core.model.settings.add_ons import AddOnConfig

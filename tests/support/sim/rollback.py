@@ -56,7 +56,7 @@ def rollback_plan_for(cluster: SimCluster, plan: Plan, **options: Any) -> Plan:
     origin = Origin(run=RUN, plan=plan.digest)
     back = plan_rollback(state, target, cluster.config, origin, binaries=plan.binaries)
     assert back is not None
-    return back
+    return back.with_digest()
 
 
 async def select_rollback(session: SimSession, run: str = RUN, **options: Any) -> RollbackSelection:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from pawl.app.operator_commands import approve
-from pawl.app.planning.plan import Goal, plan
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.simulator.cluster import SimSession
 

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.operator_commands import accept
-from pawl.app.planning.plan import Goal
+from pawl.app.planning.goal import Goal
 from pawl.app.reporting.report import promotion_blocker
 from pawl.app.runs.earlier_runs import require_not_canceled, unaccepted_failure, unaccepted_problems
 from pawl.app.session.complete import Session

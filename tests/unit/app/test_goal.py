@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pawl.app.planning.plan import Goal
+from pawl.app.planning.goal import Goal
 from support.sites import healthy_cluster_plan
 
 

@@ -12,7 +12,7 @@ import yaml
 from msgspec.structs import replace
 
 from lab.kubeadm.kubespray import BINARIES
-from pawl.app.planning.plan import Goal, compute_plan
+from pawl.app.planning.goal import Goal
 from pawl.core.adapters.config.kubespray import find_checkout
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts import edits
@@ -27,6 +27,7 @@ from pawl.core.model.version import Version
 from pawl.core.planning import overview
 from pawl.core.planning.kubespray import with_inventory
 from support.cluster_states import cluster, config
+from support.computed_plans import computed_plan
 
 STATE = replace(cluster(kubernetes="1.33.4", workers=1), balancer=())
 _FLAGS = (*STATE.installed("cp-1", "kube-apiserver").flags, "--shutdown-delay-duration=5s")
@@ -55,7 +56,7 @@ def checkout(root: Path, v: str = "") -> KubesprayConfig:
 
 def plan(goal: Goal, state: ClusterState = STATE, **sections: Any) -> Plan:
     settings = replace(config(state), **sections)
-    return anyio.run(partial(compute_plan, goal, settings, state, newest_releases=NEWEST))
+    return anyio.run(partial(computed_plan, goal, settings, state, newest_releases=NEWEST))
 
 
 def lines(made: Plan) -> str:

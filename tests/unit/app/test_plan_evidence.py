@@ -23,7 +23,8 @@ from pawl.app.check.plan_evidence import (
     upgrade_path,
 )
 from pawl.app.check.waivers import acknowledge
-from pawl.app.planning.plan import ChecksumPinner, compute_plan, skipped_checks
+from pawl.app.planning.passes import ChecksumPinner
+from pawl.app.planning.plan import skipped_checks
 from pawl.check.adapters.manifests import changelogs
 from pawl.check.changelog.facts import ApiFacts
 from pawl.check.inventory.facts import Container, InventoryFacts, WorkloadFact
@@ -58,6 +59,7 @@ from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.store import default_release_data
 from pawl.simulator.journal import MemoryJournal
 from support.cluster_states import cluster, config
+from support.computed_plans import computed_plan
 from support.fake_releases import closed_port, release_server
 
 TARGET = Target(kubernetes="1.37.0")
@@ -197,7 +199,7 @@ def found(session: ScriptedSession, target: Target = TARGET, **without: str) -> 
 
 def planned(session: ScriptedSession, pin: ChecksumPinner | None = None, **without: str) -> Plan:
     async def scenario() -> Plan:
-        return await compute_plan(
+        return await computed_plan(
             parse_goal(to="1.37.0"),
             config(session.state),
             session.state,
@@ -329,7 +331,7 @@ def untested(session: ScriptedSession) -> Plan:
     state = session.state
     return anyio.run(
         partial(
-            compute_plan, goal, config(state), state, check_compatibility=make_collector(session)
+            computed_plan, goal, config(state), state, check_compatibility=make_collector(session)
         )
     )
 
@@ -464,7 +466,7 @@ def test_finding_of_the_scan_is_waived_by_code_or_by_rule(tmp_path: Path, entry:
     async def scenario() -> Plan:
         collector = PreflightCollector(session, default_release_data(), {}, by_rule)  # type: ignore[arg-type]
         goal = parse_goal(to="1.37.0")
-        return await compute_plan(
+        return await computed_plan(
             goal, session.config, session.state, check_compatibility=collector, accepted=accepted
         )
 
@@ -591,7 +593,7 @@ def test_recommended_calico_path_includes_an_intermediate_release() -> None:
     async def scenario() -> Plan:
         goal = parse_goal(to="1.37.0", release=["1.36=1.36.8"])
         collector = make_collector(session, changelog="not needed")
-        return await compute_plan(
+        return await computed_plan(
             goal, session.config, session.state, check_compatibility=collector
         )
 
@@ -621,7 +623,7 @@ def test_cloud_controller_unit_is_upgraded_by_its_install_command() -> None:
     async def scenario() -> Plan:
         goal = parse_goal(to="1.37.0", release=["1.36=1.36.0"])
         collector = make_collector(session, changelog="not needed")
-        return await compute_plan(
+        return await computed_plan(
             goal, session.config, session.state, check_compatibility=collector
         )
 
@@ -659,7 +661,7 @@ def test_waived_add_on_finding_is_in_the_plan_and_its_digest(
 
     async def scenario() -> Plan:
         goal = parse_goal(to="1.37.0")
-        return await compute_plan(
+        return await computed_plan(
             goal,
             session.config,
             session.state,

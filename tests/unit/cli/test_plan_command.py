@@ -5,14 +5,16 @@ from __future__ import annotations
 import json
 from inspect import signature
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import anyio
 import msgspec
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.planning.plan import Goal, compute_plan, past_step_durations, resolve_target
+from pawl.app.check.plan_evidence import PreflightResult, validate_flags_on_hosts
+from pawl.app.planning.goal import Goal, resolve_target
+from pawl.app.planning.plan import past_step_durations
 from pawl.app.planning.releases import releases_by_minor
 from pawl.cli.application import app
 from pawl.cli.commands.plan import format_plan, refusal_code
@@ -25,12 +27,15 @@ from pawl.core.model.events import AnyEvent, RunEnded, RunStarted, StepDone, Ste
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.findings import Code, finding
-from pawl.core.model.plan import Plan, decode, encode
+from pawl.core.model.plan import Plan, Target, decode, encode
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import planner, render
+from pawl.core.ports.hosts import Runtime
+from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.release_data.store import default_release_data
 from support.cluster_states import cluster, config
+from support.computed_plans import computed_plan
 
 KNOWN = {Minor(1, 37): Version.parse("1.37.2"), Minor(3, 6): Version.parse("3.6.12")}
 
@@ -50,7 +55,7 @@ class FakeFlagValidator:
 
 def make_plan(goal: Goal, state: ClusterState, **more: object) -> Plan:
     async def scenario() -> Plan:
-        return await compute_plan(goal, config(state), state, **{"newest_releases": KNOWN, **more})  # type: ignore[arg-type]
+        return await computed_plan(goal, config(state), state, **{"newest_releases": KNOWN, **more})  # type: ignore[arg-type]
 
     return anyio.run(scenario)
 
@@ -144,8 +149,14 @@ def test_staged_binary_that_rejects_a_flag_blocks_the_plan() -> None:
     for host, ready in staged.items():
         state = edits.installed(state, host, "kube-apiserver", staged=ready)
     flag_validator = FakeFlagValidator()
+
+    async def check(state: ClusterState, target: Target, releases: object) -> PreflightResult:
+        runtime = cast("Runtime", flag_validator)
+        rejections = await validate_flags_on_hosts(state, target, runtime)
+        return PreflightResult(PlanEvidence(), rejections)
+
     with pytest.raises(Refused, match="unknown flag: --gone"):
-        make_plan(parse_goal(to="1.37.0"), state, runtime=flag_validator)
+        make_plan(parse_goal(to="1.37.0"), state, check_compatibility=check)
     assert flag_validator.requests == [("cp-1", "kube-apiserver", "1.37.0")]
 
 

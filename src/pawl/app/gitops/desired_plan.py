@@ -6,7 +6,8 @@ from pathlib import Path
 
 from pawl.app.cluster import Cluster
 from pawl.app.gitops.versions_file import DesiredVersions, committed_versions, pinned_releases
-from pawl.app.planning.plan import Goal, plan
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan
 from pawl.core.model.plan import Plan
 from pawl.core.model.version import Version
 from pawl.infra.ports.repository import Repository

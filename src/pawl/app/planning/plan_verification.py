@@ -16,7 +16,8 @@ from msgspec.structs import replace
 from pawl.app.check import waivers
 from pawl.app.cluster import Cluster
 from pawl.app.planning import own_plans
-from pawl.app.planning.plan import Goal, plan_with_state
+from pawl.app.planning.goal import Goal
+from pawl.app.planning.plan import plan_with_state
 from pawl.app.rollbacks.history import read_history
 from pawl.app.rollbacks.planning import plan_for_target
 from pawl.app.rollbacks.restore import prepare_restore

@@ -50,7 +50,7 @@ def with_version_files(plan: Plan, templates: Templates | None) -> Plan:
             continue
         if file := templates.version_file(action.group, action.target):
             steps[index] = replace(step, why=f"{step.why} Writes the version to {file}.")
-    return plan if tuple(steps) == plan.steps else replace(plan, steps=tuple(steps)).with_digest()
+    return replace(plan, steps=tuple(steps))
 
 
 async def _preview(

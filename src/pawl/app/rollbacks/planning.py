@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 
 from msgspec.structs import replace
@@ -43,12 +44,13 @@ async def plan_for_target(
     restored: RestoredVersions | None = None,
     *,
     is_preview: bool = True,
+    warnings: Sequence[Finding] = (),
 ) -> Plan | None:
-    """Return the rollback plan for a target, or None if the cluster has reached it.
+    """Return the sealed rollback plan for a target, or None if the cluster has reached it.
 
     If it repairs the control plane (`Plan.is_repair`), another plan for the target must follow.
     See `with_readiness` for `report` and `is_preview`, and `planner.plan_rollback` for the
-    other arguments.
+    other arguments. `warnings` are added to the plan's findings.
 
     Raises:
         Refused: Part of the cluster cannot be read, or the cluster is not ready for the rollback.
@@ -91,10 +93,11 @@ async def plan_for_target(
     plan = with_version_files(plan, cluster.templates)
     plan = await with_rollback_checksums(plan, state, cluster.artifacts, cluster.runtime)
     if plan.origin and plan.origin.from_minor:
-        return await with_readiness(cluster, plan, state, report, is_preview=is_preview)
-    if plan.replaces_without_api:
-        plan = with_findings(cluster, plan, state, repair_blockers(state, plan))
-    warnings = rollback_preflight(plan, state, cluster.config)
+        plan = await with_readiness(cluster, plan, state, report, is_preview=is_preview)
+    else:
+        if plan.replaces_without_api:
+            plan = with_findings(cluster, plan, state, repair_blockers(state, plan))
+        warnings = (*rollback_preflight(plan, state, cluster.config), *warnings)
     return replace(plan, findings=(*plan.findings, *warnings)).with_digest()
 
 

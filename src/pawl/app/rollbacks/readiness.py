@@ -125,7 +125,7 @@ def with_findings(
         raise Refused(waivers.format_blockers(blockers), blockers)
     return replace(
         plan, findings=(*marked, *plan.findings), waivers=tuple(sorted({*plan.waivers, *used}))
-    ).with_digest()
+    )
 
 
 def _with_rehearsal(step: Step) -> Step:

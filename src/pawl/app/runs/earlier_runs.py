@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from pawl.app.cluster import Cluster
-from pawl.app.planning.plan import Goal
+from pawl.app.planning.goal import Goal
 from pawl.app.reporting.report import recent_runs, report_on, verdict_problems
 from pawl.core.decision.cluster_status import accept_command
 from pawl.core.engine.run_journal import read_run_state

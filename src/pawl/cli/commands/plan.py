@@ -28,7 +28,7 @@ from pawl.output import terminal
 from pawl.output.wrapping import print_error, wrap
 
 if TYPE_CHECKING:
-    from pawl.app.planning.plan import Goal
+    from pawl.app.planning.goal import Goal
     from pawl.core.ports.artifacts import ArtifactProgress
 
 Output = Literal["text", "table", "json", "yaml", "markdown"]

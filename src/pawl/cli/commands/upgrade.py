@@ -11,7 +11,7 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from pawl.app import operator_commands, wiring
-from pawl.app.planning.plan import Goal
+from pawl.app.planning.goal import Goal
 from pawl.app.reporting.report import report_on
 from pawl.app.runs.earlier_runs import (
     Problem,

@@ -114,7 +114,7 @@ async def with_rollback_checksums(
     known = {(r.component, r.version) for r in rows}
     others = {p for p in installs if (p.component, p.version) not in known}
     rows += await _release_checksums(artifacts, runtime, others, state)
-    return msgspec.structs.replace(plan, binaries=(*plan.binaries, *rows)).with_digest()
+    return msgspec.structs.replace(plan, binaries=(*plan.binaries, *rows))
 
 
 def _versions_on_host(install: HostComponent, host: Host) -> set[str]:

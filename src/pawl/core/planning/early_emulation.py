@@ -22,8 +22,6 @@ from pawl.core.planning.control_plane_steps import emulate_release
 from pawl.core.planning.draft import Draft
 from pawl.core.rules import rollback_limits, skew
 
-TESTED = "1.34 emulating 1.33, and 1.33 emulating 1.32"
-"""The versions with which this state was tested on a real cluster (tests/lab/test_rescue.py)."""
 SOAK_SECONDS = 60.0
 """Longer than the 50 s after which a silent kubelet is NotReady (--node-monitor-grace-period)."""
 PURPOSE = "To restore the old behavior without a drain, outside the version skew policy"
@@ -91,8 +89,8 @@ def warnings(draft: Draft, state: ClusterState) -> Iterator[Finding]:
             "B011",
             "nodes",
             f"{len(names)} will be newer than the emulated version, which the version skew policy "
-            "does not allow. A kubelet or kube-proxy that needs a new API can fail. This state has "
-            f"been tested only with {TESTED}.",
+            "does not allow. A kubelet or kube-proxy that needs a new API can fail. The versions "
+            "with which this state was tested are listed in docs/reference/support.md.",
             next_steps(draft.state),
             warn=True,
         )

@@ -11,6 +11,9 @@ control plane through each minor version. Nodes are upgraded at the end, and in 
 skew policy requires it.
 
 A rollback is a plan for a target with older versions. `downgrade` orders its steps.
+
+`plan_upgrade`, `plan_rollback` and `plan_repair` return a plan without a digest. The caller adds
+what only it can look up, and then seals the plan once, with `Plan.with_digest`.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from __future__ import annotations
 import hashlib
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 import msgspec
 from msgspec import UNSET
@@ -52,7 +56,8 @@ from pawl.core.model.facts.effective_version import (
 from pawl.core.model.facts.host_config import FlagRejection
 from pawl.core.model.facts.kubespray import Kubespray
 from pawl.core.model.findings import Finding, Severity, Subject
-from pawl.core.model.plan import Origin, Plan, SkippedCheck, Source, Step, Target, decode
+from pawl.core.model.json_input import decode_json
+from pawl.core.model.plan import Origin, Plan, SkippedCheck, Source, Step, Target
 from pawl.core.model.release_notes import URGENT
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version
@@ -116,7 +121,12 @@ class BlockedPlan(Refused):
         self.steps = tuple(steps)
 
 
-def plan(
+def plan(state: ClusterState, target: Target, config: Config, **options: Any) -> Plan:
+    """Return the sealed result of `plan_upgrade`, for a caller that has nothing to add."""
+    return plan_upgrade(state, target, config, **options).with_digest()
+
+
+def plan_upgrade(
     state: ClusterState,
     target: Target,
     config: Config,
@@ -232,10 +242,10 @@ def plan(
             reasons, [*without_undecided_notes(blockers, notes), *problems], draft.steps
         )
     steps = _with_unique_approvals(_with_preflight(draft.steps))
-    sealed = _assemble(draft, state, with_rollback_paths(steps, state))
-    sealed = msgspec.structs.replace(
-        sealed,
-        findings=(*with_downtime(findings, sealed.downtime), *release_warnings(draft, state)),
+    result = _assemble(draft, state, with_rollback_paths(steps, state))
+    result = msgspec.structs.replace(
+        result,
+        findings=(*with_downtime(findings, result.downtime), *release_warnings(draft, state)),
         waivers=used,
         notes=tuple(j for j in known.notes if j.item.category in URGENT),
         validated_by=known.validated_by,
@@ -243,8 +253,8 @@ def plan(
         probe_load=config.probes.describe_load(3 if config.failover_addresses else 2),
     )
     if uses_kubespray(state, config):
-        sealed = with_inventory(sealed, draft.state, kubespray or Kubespray(), known.uses)
-    return _seal(sealed, state, config)
+        result = with_inventory(result, draft.state, kubespray or Kubespray(), known.uses)
+    return _complete(result, state, config)
 
 
 def plan_rollback(
@@ -260,7 +270,7 @@ def plan_rollback(
 ) -> Plan | None:
     """Return the plan for a rollback's target, or None if the cluster has reached it.
 
-    Unlike `plan`, this does not require a healthy cluster, because a rollback often repairs one.
+    Unlike an upgrade, it does not require a healthy cluster, because a rollback often repairs one.
 
     Args:
         state: The observed cluster state.
@@ -285,20 +295,20 @@ def plan_rollback(
     if len(draft.steps) == 1:
         return None
     from_minor = Minor.parse(target.kubernetes) + 1 if reverts_finalization(state, target) else ""
-    sealed = _assemble(draft, state, tuple(map(as_rollback_step, draft.steps)))
-    sealed = msgspec.structs.replace(
-        sealed,
+    result = _assemble(draft, state, tuple(map(as_rollback_step, draft.steps)))
+    result = msgspec.structs.replace(
+        result,
         kind="rollback",
         origin=msgspec.structs.replace(origin, from_minor=str(from_minor)),
-        findings=with_downtime(caveats.warnings(draft, state, origin), sealed.downtime),
+        findings=with_downtime(caveats.warnings(draft, state, origin), result.downtime),
         skipped_checks=tuple(
             SkippedCheck(name="drains", why=f"{u.source} could not be read: {u.why}")
             for u in (moves.unread if moves else ())
         ),
     )
     if uses_kubespray(state, config):
-        sealed = with_inventory(sealed, draft.state, kubespray or Kubespray())
-    return _seal(sealed, state, config)
+        result = with_inventory(result, draft.state, kubespray or Kubespray())
+    return _complete(result, state, config)
 
 
 def plan_repair(
@@ -343,7 +353,7 @@ def plan_repair(
     plan = _assemble(draft, state, steps)
     kind = "rollback-repair" if origin else "repair"
     plan = msgspec.structs.replace(plan, kind=kind, origin=origin, findings=findings)
-    return _seal(plan, state, config)
+    return _complete(plan, state, config)
 
 
 def _assemble(draft: Draft, state: ClusterState, steps: tuple[Step, ...]) -> Plan:
@@ -368,12 +378,12 @@ def _assemble(draft: Draft, state: ClusterState, steps: tuple[Step, ...]) -> Pla
     )
 
 
-def _seal(plan: Plan, state: ClusterState, config: Config) -> Plan:
-    """Add the API downtime and the digest, and validate every name and version."""
-    sealed = restarts.with_api_downtime(plan, state, config).with_digest()
+def _complete(plan: Plan, state: ClusterState, config: Config) -> Plan:
+    """Add the API downtime, and validate every name and version before a caller uses them."""
+    plan = restarts.with_api_downtime(plan, state, config)
     try:
-        return decode(msgspec.json.encode(sealed))
-    except ValueError as error:
+        return decode_json(msgspec.json.encode(plan), Plan)
+    except (ValueError, msgspec.DecodeError) as error:
         raise Refused(
             [
                 f"PAWL-P001 A name or version contains a character that is not allowed ({error}). "

@@ -51,8 +51,8 @@ def _downgrade_warnings(release: Version, state: ClusterState, origin: Origin) -
             Code.BEST_EFFORT_ROLLBACK,
             "control plane",
             f"returns to {minor} with its current data. Kubernetes does not support "
-            "downgrades in general, and version emulation is an alpha feature. On real clusters, "
-            "pawl has rolled back only 1.31, 1.33 and 1.34.",
+            "downgrades in general, and version emulation is an alpha feature. The tested versions "
+            "are listed in docs/reference/support.md.",
         )
     if not origin.run:
         yield unknown_history(release)

@@ -2,26 +2,43 @@
 
 The choice does not depend on how far a rollback has come, so repeating a request never goes
 further back.
+
+    Request             Kubernetes release                     Selection       Reverted records
+    ------------------  -------------------------------------  --------------  --------------------
+    nothing             the one before the latest record       that record's   since that release
+    nothing, after      inferred from the cluster              the request's   since that release
+      another tool
+    RUN                 the one before that run                that record's   since that release
+    --to                the requested one                      the request's   since that release
+    RUN --to            the requested one                      the request's   RUN's, and since
+    --etcd              unchanged                              the request's   none
+
+A record of a partial upgrade is reverted alone. Unless the request names etcd's version, etcd
+returns to the oldest release of the reverted records that needs no online downgrade.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from itertools import chain
 
 from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code
 from pawl.core.model.plan import KEEP, Target
-from pawl.core.model.upgrade_record import Part, PreviousVersions, UpgradeRecord, VersionChange
-from pawl.core.model.version import Minor, Version, release_prefix
+from pawl.core.model.upgrade_record import Part, PreviousVersions, UpgradeRecord
+from pawl.core.model.version import Minor, Version
 from pawl.core.planning.etcd import needs_downgrade
+from pawl.core.planning.rollback.releases import (
+    before_unrecorded_upgrade,
+    etcd_versions,
+    resolve_release,
+)
 from pawl.core.rules import etcd
 from pawl.core.rules.down_components import with_unlisted_members
 from pawl.core.rules.rollback_limits import api_server_versions
-from pawl.core.rules.versions import running, version_of
 
 
 class RollbackRequest(Struct, frozen=True, kw_only=True):
@@ -93,53 +110,72 @@ def choose_target(
     Raises:
         Refused: A requested version is unknown or ambiguous, or would upgrade etcd.
     """
-    record, state = None, with_unlisted_members(state)
-    if request.run or not request.names_version:
-        record = next((r for r in history if request.run in ("", r.run)), None)
-    release = request.kubernetes
-    if not (request.run or request.names_version):
-        release = _before_unrecorded_upgrade(history, state)
-        record = None if release else record
-    if not release and record and record.kubernetes:
-        release = record.kubernetes.previous
-    release = _resolve(release, "kube-apiserver", history, state, newest)
-
-    only, pool, nodes = request.only, request.pool, request.nodes
-    if record and not request.kubernetes:  # Other options must not widen the run's selection.
-        if not only and record.only:
-            adds_etcd = request.names_version and "etcd" not in record.only
-            only = (*record.only, "etcd") if adds_etcd else record.only
-        if "nodes" in only and not (pool or nodes):
-            pool, nodes = record.pool, record.nodes
-    reverted = [record] if record else []
-    if release and not (record and record.only):
-        since = _since(Version.parse(release), history)
-        reverted = [r for r in history if r in since or r is record]
-    if release and only and "control-plane" not in only:  # Otherwise, the planner has the limit.
+    state = with_unlisted_members(state)
+    record, version = _starting_point(request, history, state)
+    release = resolve_release(version, "kube-apiserver", history, state, newest)
+    scope = _narrowed(request, record)
+    reverted = _reverted_records(record, release, history)
+    if release and scope.only and "control-plane" not in scope.only:
+        # The planner enforces this limit only for the control plane.
         _require_one_minor(Version.parse(release), history, state)
     if request.emulate:
         unchanged = PreviousVersions()
-        return Target(
+        stage = Target(
             kubernetes=release, only=("control-plane",), emulate=True, previous=unchanged
-        ), reverted
+        )
+        return stage, reverted
 
     etcd_release = ""
-    if request.etcd != KEEP and (not only or "etcd" in only):
-        etcd_release = _resolve(request.etcd, "etcd", history, state, newest) or previous_etcd(
-            reverted, state, may_downgrade=not release or "etcd" in request.only
-        )
+    if request.etcd != KEEP and (not scope.only or "etcd" in scope.only):
+        is_about_etcd = not release or "etcd" in request.only
+        etcd_release = resolve_release(request.etcd, "etcd", history, state, newest)
+        etcd_release = etcd_release or previous_etcd(reverted, state, may_downgrade=is_about_etcd)
         require_no_etcd_upgrade(etcd_release, history, state)
     target = Target(
-        kubernetes="" if only == ("etcd",) else release,
+        kubernetes="" if scope.only == ("etcd",) else release,
         etcd=etcd_release,
         two_step=all(r.two_step for r in reverted),
-        only=only,
-        pool=pool,
-        nodes=nodes or UNSET,
+        only=scope.only,
+        pool=scope.pool,
+        nodes=scope.nodes or UNSET,
         reboot="never",
         previous=previous_versions(reverted, release),
     )
     return target, reverted
+
+
+def _starting_point(
+    request: RollbackRequest, history: Sequence[UpgradeRecord], state: ClusterState
+) -> tuple[UpgradeRecord | None, str]:
+    """Return the record that a request refers to, and its Kubernetes release or minor version."""
+    if not request.run:
+        if request.names_version:
+            return None, request.kubernetes
+        if inferred := before_unrecorded_upgrade(history, state):
+            return None, inferred
+    record = next((r for r in history if request.run in ("", r.run)), None)
+    previous = record.kubernetes.previous if record and record.kubernetes else ""
+    return record, request.kubernetes or previous
+
+
+def _narrowed(request: RollbackRequest, record: UpgradeRecord | None) -> RollbackRequest:
+    """Limit a request to the parts and nodes that its run changed. Only `--to` ignores them."""
+    if record is None or request.kubernetes:
+        return request
+    if not request.only and record.only:
+        adds_etcd = request.names_version and "etcd" not in record.only
+        request = replace(request, only=(*record.only, "etcd") if adds_etcd else record.only)
+    if "nodes" in request.only and not (request.pool or request.nodes):
+        request = replace(request, pool=record.pool, nodes=record.nodes)
+    return request
+
+
+def _reverted_records(
+    record: UpgradeRecord | None, release: str, history: Sequence[UpgradeRecord]
+) -> list[UpgradeRecord]:
+    is_partial = record is not None and bool(record.only)
+    since = _since(Version.parse(release), history) if release and not is_partial else []
+    return [r for r in history if r in since or r is record]
 
 
 def _require_one_minor(
@@ -156,94 +192,6 @@ def _require_one_minor(
             f"version. Pass --to {newest + -1}."
         )
         raise Refused([reason])
-
-
-def _control_plane_changes(history: Sequence[UpgradeRecord]) -> list[VersionChange]:
-    whole = (r for r in history if not r.only or "control-plane" in r.only)
-    return [record.kubernetes for record in whole if record.kubernetes]
-
-
-def _before_unrecorded_upgrade(history: Sequence[UpgradeRecord], state: ClusterState) -> str:
-    """Return the likely previous version if another tool made the latest upgrade, or else ""."""
-    if not (servers := api_server_versions(state)):
-        return ""
-    newest = max(servers)
-    latest = [record for record in history if record.run == history[0].run]
-    # A repair reverts the API servers first, so newer nodes mean that its rollback is unfinished.
-    upgraded = max([newest.minor_line, *(Minor.parse(n.kubelet) for n in state.nodes if n.kubelet)])
-    if any(not r.minor or Minor.parse(r.minor) >= upgraded for r in latest):
-        changes = _control_plane_changes(latest)
-        known = [Version.parse(v) for c in changes for v in (c.previous, c.installed)]
-        return changes[0].installed if known and min(servers) > max(known) else ""
-    if min(servers) < newest or upgraded > newest.minor_line:
-        return str(min(servers))
-    if not any(server.ready for server in state.api_servers):
-        # The records are unreadable, but an upgrade leaves the previous release on the hosts.
-        for version in map(Version.parse, _staged_releases("kube-apiserver", state)):
-            if version < newest and version.minor_line == newest.minor_line:
-                return str(version)
-    return str(newest.minor_line + -1)
-
-
-def _staged_releases(component: str, state: ClusterState) -> list[str]:
-    """Return the releases that are staged on each host other than a worker, newest first."""
-    found: list[str] = []
-    for host in (h for h in state.hosts if h.roles != ("worker",)):
-        staged = (v for v, files in host.component(component).staged.items() if files)
-        found += sorted(filter(None, map(release_prefix, staged)), key=Version.parse)[::-1]
-    return found
-
-
-def _require_one_release(
-    minor: Minor, component: str, history: Sequence[UpgradeRecord], state: ClusterState
-) -> None:
-    """Refuse a minor version as the target during a patch upgrade, because it could select the new
-    release and complete that upgrade."""
-    is_etcd = component == "etcd"
-    releases = set(_etcd_versions(state) if is_etcd else api_server_versions(state))
-    change = next((r.kubernetes for r in history if r.kubernetes), None)
-    if change and not (is_etcd or change.is_minor_upgrade):
-        kubelets = {version_of("kubelet", node, state) for node in state.nodes}
-        if (previous := Version.parse(change.previous)) in kubelets:
-            releases.add(previous)
-    if len(releases) > 1 and {v.minor_line for v in releases} == {minor}:
-        reason = (
-            f"{Code.NO_ROLLBACK} The cluster runs both {min(releases)} and {max(releases)}, so the "
-            f"target {minor} is ambiguous. To preview the return to the older release:\n"
-            f"    pawl rollback {'--etcd' if is_etcd else '--to'} {min(releases)}"
-        )
-        raise Refused([reason])
-
-
-def _resolve(
-    text: str,
-    component: str,
-    history: Sequence[UpgradeRecord],
-    state: ClusterState,
-    newest: Mapping[Minor, Version],
-) -> str:
-    """Return the release for a requested version. For a minor version, prefer the release that
-    `component` still runs, and then the one that the cluster ran last."""
-    if text.count(".") != 1:
-        return text and str(Version.parse(text))
-    minor, versions = Minor.parse(text), running(state)
-    _require_one_release(minor, component, history, state)
-    candidates = [*reversed(versions.get(component, ()))]
-    for change in _control_plane_changes(history):
-        if Version.parse(change.installed) not in api_server_versions(state):
-            candidates.append(change.installed)  # Another tool may have replaced it since.
-        candidates.append(change.previous)
-    for record in history:
-        candidates += [record.kubernetes.previous] if record.kubernetes else []
-        candidates += record.etcd
-    candidates += _staged_releases(component, state)  # The API may be down.
-    candidates += chain.from_iterable(map(reversed, versions.values()))
-    for version in (*map(Version.parse, candidates), *newest.values()):
-        if version.minor_line == minor:
-            return str(version)
-    raise Refused(
-        [f"{Code.NO_ROLLBACK} No release of {minor} is known. Specify one, such as {minor}.0."]
-    )
 
 
 def _since(release: Version, history: Sequence[UpgradeRecord]) -> list[UpgradeRecord]:
@@ -280,10 +228,6 @@ def previous_versions(reverted: Sequence[UpgradeRecord], release: str) -> Previo
     )
 
 
-def _etcd_versions(state: ClusterState) -> list[Version]:
-    return [v for m in state.members if (v := version_of("etcd", m, state))]
-
-
 def previous_etcd(
     reverted: Sequence[UpgradeRecord], state: ClusterState, *, may_downgrade: bool
 ) -> str:
@@ -291,7 +235,7 @@ def previous_etcd(
 
     The old Kubernetes version has run on the new etcd, so its rollback needs no online downgrade.
     """
-    current = _etcd_versions(state)
+    current = etcd_versions(state)
     path = [Version.parse(v) for r in reversed(reverted) for v in r.etcd]
     if not current:
         return ""
@@ -312,7 +256,7 @@ def require_no_etcd_upgrade(
 ) -> None:
     """Refuse to raise etcd's version without an upgrade's checks and approval, except to cancel
     an unfinished downgrade."""
-    current = _etcd_versions(state)
+    current = etcd_versions(state)
     if not (release and current):
         return
     target = Version.parse(release)
