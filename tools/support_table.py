@@ -32,7 +32,8 @@ GAPS = {
     "etcd": "The downgrade to 3.4 is only simulated in machine groups. The link check has run with "
     "three members of 3.4 to 3.6.",
     "Rollbacks": "Kubespray and systemd units after finalization, and the manual restore without "
-    "SSH, are untested. The repair of etcd, systemd units and machine groups is only simulated.",
+    "SSH, are untested. The repair of etcd, systemd units and machine groups is only simulated. "
+    "`--emulate` has run only with 1.34 emulating 1.33, and 1.33 emulating 1.32.",
     "Installers": "The Kubespray test (2.31) omits Calico, IPVS, NodeLocal DNSCache, dedicated "
     "etcd hosts, a later `upgrade-cluster.yml` and `etcd_binary_checksum`. Systemd units with etcd "
     "on plain HTTP are untested.",

@@ -395,7 +395,9 @@ async def test_deletion_without_the_api_needs_a_waiver_and_the_location_of_etcd(
     without_identity = tuple(replace(g, identity="") for g in state.groups)
     for unnamed in (STATE, replace(state, groups=without_identity)):
         assert "from group control-plane " in repair.repair_blockers(unnamed, plan)[-1].message
-    assert repair.repair_advice(replace(plan, target=BACK), "r", state) is None
+    assert (
+        repair.repair_advice(replace(plan, kind="rollback-repair", target=BACK), "r", state) is None
+    )
 
 
 def restart(component: str, source: str, target: str) -> RepairComponent:

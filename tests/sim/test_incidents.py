@@ -213,7 +213,8 @@ async def test_host_that_stays_unreachable_is_the_first_remaining_task() -> None
 
 
 @pytest.mark.parametrize(("healthy_at", "expected"), [(2.0, []), (40.0, [40.0])])
-def test_wait_for_a_window_does_not_extend_a_health_wait(
+@virtual
+async def test_wait_for_a_window_does_not_extend_a_health_wait(
     healthy_at: float, expected: list[float]
 ) -> None:
     events = [

@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from pawl.core.model.actions import BackupEtcd
 from pawl.core.model.plan import Origin, Plan, Step, Target
-from pawl.core.model.settings.policy import LimitsConfig, PolicyConfig
+from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
+from pawl.core.model.waivers import Waiver
 from pawl.core.planning import hops, planner
 from pawl.core.planning.rollback.records import records_of
 from pawl.core.planning.rollback.target import RollbackRequest, choose_target
@@ -40,7 +41,10 @@ CASES = [
     for target in TARGETS
     if target != "containerd" or "groups" not in LAYOUTS[layout]
 ]
-POLICY = PolicyConfig(limits=LimitsConfig(max_unavailable=3, max_surge=3))
+POLICY = PolicyConfig(limits=LimitConfig(max_unavailable=3, max_surge=3))
+WAIVER = Waiver(
+    code="PAWL-G008", subject="control plane", owner="ana", reason="tested", expires="2099-01-01"
+)
 
 
 @cache
@@ -55,9 +59,15 @@ def directions(layout: str, target: str) -> tuple[Plan, Plan]:
         for role in groups:
             cluster.add_group(role)
         state = cluster.state()
-        up = planner.plan(state, TARGETS[target], cluster.config)
+        up = planner.plan(state, TARGETS[target], cluster.config, waivers=[WAIVER])
         for step in up.steps:
             state = step.action.after(state)
+        # The projected machines have no IDs, which real ones have by the time of a rollback.
+        named = [
+            replace(g, machines=tuple(replace(m, id=m.id or m.name) for m in g.machines))
+            for g in state.groups
+        ]
+        state = replace(state, groups=tuple(named))
         back, _ = choose_target(RollbackRequest(run="up"), records_of(up, "up")[::-1], state, {})
         down = planner.plan_rollback(state, back, cluster.config, Origin(run="up"))
         assert down is not None
@@ -69,7 +79,10 @@ def directions(layout: str, target: str) -> tuple[Plan, Plan]:
 def by_kind(plan: Plan, describe: Callable[[Step], object]) -> dict[tuple[str, str], set[object]]:
     found = defaultdict(set)
     for step in plan.steps:
-        found[step.action.kind, getattr(step.action, "role", "")].add(describe(step))
+        # The same kind of step has a greater impact on the control plane than on a worker.
+        has_static_pods = bool(getattr(step.action, "restarts", ()))
+        role = getattr(step.action, "role", "control-plane" if has_static_pods else "")
+        found[step.action.kind, role].add(describe(step))
     return found
 
 

@@ -36,7 +36,7 @@ from pawl.core.rules import coredns
 def records_of(plan: Plan, run: str, view: RunState | None = None) -> list[UpgradeRecord]:
     """Return a run's record for each Kubernetes minor version, oldest first. A rollback has none.
     With the run's `view`, the records cover only the steps that have started."""
-    if plan.origin:
+    if plan.is_rollback:
         return []
     actions = [
         part
