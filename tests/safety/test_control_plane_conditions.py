@@ -14,8 +14,8 @@ from pawl.core.engine.context import Context
 from pawl.core.model.actions import RepairComponent
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.rules.health import API_SERVER as API
 from pawl.core.steps import control_plane_checks as checks
-from pawl.core.steps.control_plane_checks import API_SERVER as API
 from pawl.simulator.cluster import SimCluster
 from support.sim.harness import virtual
 from support.sim.step_context import (
@@ -53,6 +53,17 @@ def restarted(seconds_ago: float, restarts: int = 1) -> Edit:
     return change
 
 
+def flapping(host: str) -> Edit:
+    def change(state: ClusterState) -> ClusterState:
+        state = edits.installed(state, host, "etcd", since=0.0)
+        return edits.installed(state, host, API, restarts=2, since=state.taken_at - 30)
+
+    return change
+
+
+NO_API = unready(1, 2, 3)
+
+
 def stacked(size: int) -> SimCluster:
     return SimCluster(etcd=size, control_planes=size, workers=1, stacked=True, elections=None)
 
@@ -72,10 +83,20 @@ async def check(ctx: Context, *components: str, has_failed: bool = False) -> str
         (3, ["etcd"], [member("cp-1", raft_index=10**6, applied_index=10**6)], "retry"),
         (3, ["etcd"], [unhealthy(2)], "holds"),
         (3, ["etcd"], [unhealthy(2, 3)], "unknown"),
-        (3, ["etcd"], [unhealthy(1, 2, 3)], "holds"),
-        (2, ["etcd"], [unhealthy(2)], "holds"),
+        (3, ["etcd"], [unhealthy(1, 2, 3), NO_API], "holds"),
+        (3, ["etcd"], [unhealthy(1, 2, 3)], "unknown"),
+        (2, ["etcd"], [unhealthy(2)], "unknown"),
+        (
+            1,
+            ["etcd"],
+            [lambda s: replace(s, members=(replace(s.members[0], host=HOST, healthy=False),))],
+            "holds",
+        ),
         (3, ["etcd"], [unhealthy(2, 3), etcd(state="failed")], "holds"),
-        (3, ["etcd", API], [unhealthy(2, 3), etcd(state="failed"), DRAINED], "unknown"),
+        (3, ["etcd", API], [unhealthy(2, 3), etcd(state="failed"), DRAINED], "holds"),
+        (3, ["etcd", API], [unhealthy(2), etcd(state="failed"), DRAINED, unready(3)], "retry"),
+        (3, [API], [DRAINED, flapping("cp-3")], "retry"),
+        (3, [API], [DRAINED, flapping("cp-3"), flapping(HOST)], "holds"),
         (3, ["etcd", API], [DRAINED], "holds"),
         (3, ["etcd", API], [], "retry"),
         (3, [API], [], "retry"),
@@ -144,12 +165,14 @@ async def test_drain_needs_all_other_api_servers() -> None:
         (3, "etcd", [unhealthy(2, 3)], "unknown"),
         (3, "etcd", [unhealthy(2, 3), etcd(state="down")], "holds"),
         (3, "etcd", [unhealthy(2, 3), etcd(state="down"), UNREACHABLE], "unknown"),
-        (3, "etcd", [unhealthy(1, 2, 3)], "holds"),
+        (3, "etcd", [unhealthy(1, 2, 3), NO_API], "holds"),
+        (3, "etcd", [unhealthy(1, 2, 3)], "unknown"),
         (3, "etcd", [unhealthy(1, 2, 3, version=None)], "unknown"),
         (3, "etcd", [NO_MEMBERS], "unknown"),
-        (3, "etcd", [NO_MEMBERS, restarted(59)], "holds"),
-        (3, "etcd", [NO_MEMBERS, restarted(60)], "unknown"),
-        (3, "etcd", [NO_MEMBERS, restarted(1, restarts=0)], "unknown"),
+        (3, "etcd", [NO_MEMBERS, restarted(59)], "unknown"),
+        (3, "etcd", [NO_MEMBERS, NO_API, restarted(59)], "holds"),
+        (3, "etcd", [NO_MEMBERS, NO_API, restarted(60)], "unknown"),
+        (3, "etcd", [NO_MEMBERS, NO_API, restarted(1, restarts=0)], "unknown"),
         (3, API, [unhealthy(3)], "holds"),
         (3, API, [unready(1)], "holds"),
         (3, API, [unready(1, 3)], "retry"),
@@ -157,6 +180,7 @@ async def test_drain_needs_all_other_api_servers() -> None:
         (3, API, [lambda s: replace(s, api_servers=s.api_servers[1:2])], "holds"),
         (3, API, [edit(replace, api_servers=())], "unknown"),
         (3, API, [unready(1, 2, 3)], "holds"),
+        (3, API, [NO_API, server(HOST, version=None)], "unknown"),
         (3, API, [unready(1, 2, 3, version=None), server("cp-1", ready=True)], "holds"),
         (3, "etcd", [unhealthy(2, 3), edit(replace, hosts=())], "unknown"),
         (3, API, [unready(1, 2, 3, version=None)], "unknown"),
@@ -213,3 +237,28 @@ async def test_repair_needs_evidence_for_each_component_that_it_stops() -> None:
         perform_as(ctx, action, is_last=True)
         show(ctx, edited(ctx.state, unready(2), api(state="failed"), unhealthy(3)))
         assert await check(ctx, API, "etcd", has_failed=True) == "retry"
+
+
+@pytest.mark.parametrize(
+    ("size", "component", "changes", "expected"),
+    [
+        (3, "etcd", [unhealthy(2, 3, version=None, endpoint="closed")], "unknown"),
+        (3, "etcd", [unhealthy(2, 3, version=None), restarted(1, restarts=5)], "unknown"),
+        (3, "etcd", [unhealthy(2, version=None, endpoint="closed")], "holds"),
+        (2, "etcd", [], "retry"),
+        (2, "etcd", [unhealthy(2, version=None), etcd(state="failed")], "unknown"),
+        (2, "etcd", [unhealthy(1, 2), unready(1, 2), etcd(state="failed")], "holds"),
+        (3, API, [unready(1, 3)], "retry"),
+        (3, API, [unready(1), edit(edits.balancer, "cp-3", admin="drain")], "retry"),
+        (3, API, [lambda s: replace(s, api_servers=s.api_servers[1:2])], "retry"),
+    ],
+)
+@virtual
+async def test_repair_keeps_the_quorum_and_the_last_serving_api_server(
+    size: int, component: str, changes: list[Edit], expected: str
+) -> None:
+    async with step_context(stacked(size)) as ctx:
+        ctx.plan = replace(ctx.plan, kind="repair")
+        perform_as(ctx, RepairComponent(host=HOST, component=API, source="1.36.1", target="1.36.0"))
+        show(ctx, edited(ctx.state, *changes))
+        assert await check(ctx, component) == expected

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from pawl.core.model.facts import edits
-from pawl.core.rules.down_components import is_api_down
+from pawl.core.rules.outages import is_api_down
 from pawl.simulator.world import World
 from support.sampling import full
 from support.sim.drill import API, NEW, OLD, Drill

@@ -17,7 +17,7 @@ from pawl.core.ports.etcd import Hash
 from pawl.core.rules import quorum
 from pawl.core.steps import etcd_health, etcd_links
 from pawl.simulator.cluster import SimCluster
-from support.cluster_states import cluster
+from support.cluster_states import TAKEN_AT, cluster
 from support.sim.harness import virtual
 from support.sim.step_context import Edit, edit, edited, returning, show, step_context, use
 
@@ -25,10 +25,15 @@ member = partial(edit, edits.member)
 NO_MEMBERS = edit(replace, members=())
 NO_LEADER = edit(edits.leader, "")
 LIMIT = 200
+FLAPPING = {"restarts": 2, "since": TAKEN_AT - 30}
 
 
 def unhealthy(number: int) -> Edit:
     return member(f"etcd-{number}", healthy=False)
+
+
+def process(number: int, **changes: object) -> Edit:
+    return edit(edits.installed, f"etcd-{number}", "etcd", **changes)
 
 
 def with_stale_member(state: ClusterState) -> ClusterState:
@@ -55,7 +60,11 @@ def behind(number: int, entries: int) -> Edit:
         (5, [unhealthy(3)], "etcd member etcd-3 is not healthy"),
         (2, [], None),
         (2, [unhealthy(1)], "etcd member etcd-1 is not healthy"),
-        (3, [unhealthy(2), unhealthy(3)], None),
+        (3, [unhealthy(2), unhealthy(3)], "the quorum may depend on it"),
+        (3, [unhealthy(2), unhealthy(3), process(2, state="failed")], None),
+        (3, [unhealthy(2)], None),
+        (3, [process(3, **FLAPPING)], "etcd-3 has crashed recently (2 restarts); pawl stops"),
+        (3, [process(2, **FLAPPING), process(3, **FLAPPING)], None),
         (4, [member("etcd-4", learner=True)], "etcd-4 is a learner"),
         (3, [member("etcd-3", alarms=("NOSPACE",))], "alarm NOSPACE is active"),
         (4, [with_stale_member], "etcd lists 2 members on etcd-2 (abc1, abc3)"),
@@ -278,8 +287,8 @@ async def test_stop_is_prepared_again_if_a_peer_fails_during_the_transfer() -> N
 @pytest.mark.parametrize(
     ("changes", "error", "reason"),
     [
-        ([NO_MEMBERS], WaitTimeout, "etcd-2 is not healthy"),
-        ([unhealthy(2)], WaitTimeout, "etcd-2 is not healthy"),
+        ([NO_MEMBERS], WaitTimeout, "etcd-2 does not respond"),
+        ([unhealthy(2)], WaitTimeout, "etcd-2 cannot serve a linearizable read"),
         ([behind(2, 100)], WaitTimeout, "etcd-2 is 100 entries behind"),
         ([member("etcd-2", member_id="f")], UnexpectedState, "came back with the id f, not 222"),
     ],
@@ -301,7 +310,7 @@ async def test_member_id_is_required_only_if_the_plan_has_one() -> None:
         etcd_health.require_same_member(ctx, "new", added)
         with pytest.raises(UnexpectedState, match="no longer has a member"):
             etcd_health.require_same_member(ctx, "etcd-2", NO_MEMBERS(ctx.state))
-        assert etcd_health.unhealthy_reason("etcd-2", ctx.state) is None
+        assert ctx.state.member("etcd-2").healthy
 
 
 def hashes(*values: int, compacted: int = 0) -> tuple[Hash, ...]:

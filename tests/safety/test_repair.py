@@ -17,7 +17,7 @@ from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.plan import Origin, Target
 from pawl.core.model.upgrade_record import PreviousVersions
-from pawl.core.rules.down_components import is_down
+from pawl.core.rules import health
 from pawl.simulator.world import World
 from support.sampling import full
 from support.sim.drill import API, CONTROL_PLANE, NEW, OLD, Drill
@@ -249,8 +249,8 @@ async def test_crashing_control_plane_kubelets_are_rolled_back(hosts: int) -> No
 async def test_api_server_that_only_pawl_cannot_reach_is_not_down() -> None:
     state = (await small_drill()).cluster.state()
     state = edits.api_server(state, "cp-2", version=None, ready=False)
-    assert not is_down(state, "cp-2", API)
-    assert is_down(edits.balancer(state, "cp-2", check="down"), "cp-2", API)
+    assert not health.assess(state, "cp-2", API).has_failed
+    assert health.assess(edits.balancer(state, "cp-2", check="down"), "cp-2", API).has_failed
 
 
 @pytest.mark.parametrize("groups", [(), ("control-plane",)])

@@ -16,13 +16,14 @@ from pawl.core.model.plan import Target
 from pawl.core.model.upgrade_record import PreviousVersions, TemplateChange
 from pawl.core.planning import repair
 from pawl.core.planning.draft import Draft
-from pawl.core.rules.down_components import API_SERVER as API
-from pawl.core.rules.down_components import describe_outage
+from pawl.core.rules.etcd_data import old_binary_blocker
+from pawl.core.rules.health import API_SERVER as API
+from pawl.core.rules.outages import describe_outage
 from pawl.simulator.cluster import SimCluster
 from support.cluster_states import TAKEN_AT, cluster, config
 from support.sim.groups import grouped
 from support.sim.harness import build_plan, virtual
-from support.sim.step_context import Edit, edit, edited
+from support.sim.step_context import Edit, edit, edited, lose_members
 
 SCHEDULER = "kube-scheduler"
 STATE = cluster(stacked=True, control_plane_nodes=True, kubernetes="1.36.2", etcd="3.6.14")
@@ -162,7 +163,7 @@ UNKNOWN, OLD_PEER = cluster_version(None), installed("etcd", running_version="3.
 def test_older_etcd_starts_only_on_data_that_it_can_read(
     target: str, changes: list[Edit], reason: str | None
 ) -> None:
-    found = repair.etcd_data_blocker(edited(STATE, *changes), "3.6.14", target)
+    found = old_binary_blocker(edited(STATE, *changes), "3.6.14", target)
     assert found is None if reason is None else reason in str(found)
 
 
@@ -211,8 +212,7 @@ def broken(role: GroupRole, *numbers: int) -> Edit:
     def change(state: ClusterState) -> ClusterState:
         for n in numbers:
             if role == "etcd":
-                state = edits.etcd_down(state, f"etcd-{n}")
-                state = edits.member(state, f"etcd-{n}", endpoint="closed")
+                state = lose_members(state, *(f"etcd-{each}" for each in numbers))
             else:
                 state = edits.api_server(state, f"cp-{n}", ready=False, version=None)
                 state = edits.balancer(state, f"cp-{n}", check="down")
@@ -225,7 +225,7 @@ NO_API = broken("control-plane", 1, 2, 3)
 UNHEALTHY = edit(edits.controller, SCHEDULER, "cp-2", healthy=False)
 OUTDATED = edit(edits.machines, "control-plane", ["cp-3"], outdated=True)
 UNCONFIRMED = edit(edits.balancer, "cp-3", check="unknown")
-CLOSED = edit(edits.member, "etcd-2", healthy=False, endpoint="closed")
+CLOSED = edit(edits.member, "etcd-2", healthy=False, endpoint="closed", is_connected=False)
 DRAINED = edit(edits.balancer, "cp-2", admin="drain", check="unknown")
 OLD_ETCD = edit(edits.member, "etcd-3", version="3.5.33")
 ETCD_UPGRADE = TemplateChange(previous="3.5.33", installed="3.6.14")
@@ -265,8 +265,8 @@ def in_groups() -> SimCluster:
         (replace(BACK, etcd="3.6.14"), [broken("etcd", 2)], []),
         (replace(BACK, etcd="3.5.33"), [broken("etcd", 2)], []),
         (replace(BACK, etcd="3.5.33"), [broken("etcd", 2, 3), NO_API, UNKNOWN], []),
-        (replace(RECORDED, etcd="3.6.13"), [broken("etcd", 1, 2, 3), NO_API], ["etcd-1", "etcd-2"]),
-        (replace(RECORDED, etcd="3.5.33"), [broken("etcd", 1, 2, 3), NO_API], []),
+        (replace(RECORDED, etcd="3.6.13"), [broken("etcd", 1, 2, 3), NO_API], []),
+        (BACK, [broken("etcd", 2), edit(edits.member, "etcd-2", is_connected=True)], []),
         (replace(BACK, etcd="3.5.33"), [broken("etcd", 2), cluster_version("3.5.0")], ["etcd-2"]),
         (BACK, [broken("etcd", 2), UNHEALTHY], ["etcd-2", "cp-2"]),
         (replace(BACK, etcd="3.6.14"), [broken("etcd", 2), UNHEALTHY], ["cp-2"]),
@@ -388,7 +388,7 @@ async def test_deletion_without_the_api_needs_a_waiver_and_the_location_of_etcd(
     state = replace(state, groups=tuple(replace(g, identity="arn:1") for g in state.groups))
     draft = Draft(state, BACK, simulated.config, {})
     repair.add_machine_repairs(draft)
-    plan = replace(build_plan(simulated, FORWARD), steps=tuple(draft.steps))
+    plan = replace(build_plan(simulated, FORWARD), kind="repair", steps=tuple(draft.steps))
     found = repair.repair_blockers(state if has_members else replace(state, members=()), plan)
     assert [each.code.removeprefix("PAWL-") for each in found] == codes
     assert "from group arn:1 " in found[-1].message

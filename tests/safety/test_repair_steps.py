@@ -19,7 +19,7 @@ from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.facts.groups import GroupProblem, GroupRole, Machine
 from pawl.core.model.plan import Origin, Target
 from pawl.core.model.settings.groups import TerraformGroupConfig
-from pawl.core.rules.down_components import API_SERVER as API
+from pawl.core.rules.health import API_SERVER as API
 from pawl.core.steps.groups.outage_repair import repair_machine
 from pawl.core.steps.repair import repair_component
 from pawl.simulator.cluster import SimCluster
@@ -29,6 +29,7 @@ from support.sim.step_context import (
     Edit,
     edit,
     edited,
+    lose_members,
     perform_as,
     returning,
     show,
@@ -179,9 +180,8 @@ def outage(state: ClusterState, role: GroupRole) -> ClusterState:
     for n in (1, 2, 3):
         state = edits.api_server(state, f"cp-{n}", ready=False, version=None)
         state = edits.balancer(state, f"cp-{n}", check="down")
-        if role == "etcd" and n < 3:
-            state = edits.etcd_down(state, f"etcd-{n}")
-            state = edits.member(state, f"etcd-{n}", endpoint="closed")
+    if role == "etcd":
+        state = lose_members(state, "etcd-1", "etcd-2")
     names = [host.name for host in state.hosts]
     return edits.machines(state, role, names, outdated=True)
 
@@ -550,8 +550,10 @@ def start_shows(ctx: Context, state: ClusterState) -> None:
 @virtual
 async def test_etcd_member_that_cannot_have_a_quorum_yet_only_has_to_run() -> None:
     async with step_context(small(etcd_version="3.6.14")) as ctx:
-        state = edits.etcd_down(ctx.state, "etcd-1")
-        state = edits.member(state, "etcd-3", healthy=False, endpoint="closed")
+        state = lose_members(edits.etcd_down(ctx.state, "etcd-1"), "etcd-1", "etcd-3")
+        state = replace(
+            state, api_servers=tuple(replace(a, ready=False) for a in state.api_servers)
+        )
         state = edits.installed(state, "etcd-3", "etcd", since=state.taken_at - 600)
         start_shows(ctx, edits.member(state, "etcd-2", healthy=False))
         show(ctx, edits.etcd_down(state, "etcd-2"))

@@ -12,6 +12,7 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.facts.add_ons import KUBE_PROXY, release_of
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.kube.quantity import format_bytes
@@ -20,9 +21,9 @@ from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.model.similar_findings import merge_unread
 from pawl.core.planning.early_emulation import next_steps
-from pawl.core.rules import skew
+from pawl.core.rules import health, skew
 from pawl.core.rules.access_gaps import access_gaps
-from pawl.core.rules.down_components import describe_outage
+from pawl.core.rules.outages import describe_outage
 from pawl.output.paragraph import Paragraph
 
 DAY = 86400.0
@@ -68,26 +69,17 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
         yield "control plane", outage
     for source, problem_text in merge_unread(state.unread):
         yield source, f"could not be read: {problem_text}"
+    for each in health.problems(state):
+        yield each.subject, each.evidence
     for m in state.members:
         label = f"etcd member {m.name or m.member_id}"
-        if not m.healthy:
-            yield label, "fails linearizable reads: it is down or has no quorum"
         if m.learner:
             yield label, "is a non-voting learner"
         for alarm in m.alarms:
             yield label, f"alarm {alarm}"
-    for a in state.api_servers:
-        failing = [c.name for c in a.checks if not c.ok]
-        if not a.ready:
-            yield f"kube-apiserver {a.host}", f"not ready: {', '.join(failing) or 'no response'}"
     for b in state.balancer:
         if b.admin != "ready" or b.check != "up":
             yield f"load balancer member {b.name}", f"admin state {b.admin}, check {b.check}"
-    for c in state.controllers:
-        if not c.healthy:
-            is_pod = state.installed(c.host, c.component).pod
-            why = "its pod is not ready" if is_pod else "its systemd unit is not active"
-            yield f"{c.component} {c.host}", why
     for component in sorted({c.component for c in state.controllers}):
         if not any(c.leader for c in state.controllers if c.component == component):
             yield component, "no instance holds its lease"
@@ -105,8 +97,11 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
             yield f"node {n.name}", f"cordoned by {n.cordoned_by or 'someone other than pawl'}"
     for h in state.hosts:
         for installed in h.installed:
-            if installed.state == "failed":
-                yield f"host {h.name}", f"{installed.component} has failed"
+            if installed.component not in (*health.COMPONENTS, *CONTROLLERS):
+                found = health.assess(state, h.name, installed.component)
+                if installed.state == "failed" or found.is_crashing or found.status == "unstable":
+                    evidence = "has failed" if installed.state == "failed" else found.evidence
+                    yield f"host {h.name}", f"{installed.component} {evidence}"
             running, selected = installed.running_version, installed.selected_version
             if running and selected and installed.version != selected:
                 yield f"host {h.name}", f"{installed.component} would restart as {selected}"

@@ -179,7 +179,14 @@ def _member(world: World, host: str) -> EtcdMember:
         peer_urls=(f"{at}:2380",),
     )
     if not etcd.alive(host):
-        return replace(listed, endpoint="closed" if at and world.hosts[host].up else "")
+        # The reader asks the running members about their peers only while an endpoint is closed.
+        closed = [
+            h for h in etcd.members if h in world.hosts and world.hosts[h].up and not etcd.alive(h)
+        ]
+        is_connected = False if closed and etcd.up() else None
+        return replace(
+            listed, endpoint="closed" if host in closed else "", is_connected=is_connected
+        )
     if host in etcd.foreign:
         return replace(listed, endpoint="foreign")
     version = etcd.version(host)

@@ -151,7 +151,7 @@ def _readable_state(state: ClusterState) -> ClusterState:
             endpoints=endpoints if has_response else (),
         )
         state = replace(state, members=(), unread=(*state.unread, listing))
-    if not state.api_servers or any(server.ready for server in state.api_servers):
+    if not state.api_servers or state.has_api:
         return state
     unread = (*state.unread, Unread(source="nodes", why="connection refused"))
     return replace(state, nodes=(), add_ons=(), unread=unread)

@@ -17,6 +17,7 @@ import pawl.core.steps
 from pawl.core.engine.context import Context
 from pawl.core.model.actions.action import Action
 from pawl.core.model.conditions import Violated
+from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Target
@@ -93,6 +94,20 @@ def edit(function: Callable[..., ClusterState], *names: object, **changes: objec
 
 def edited(state: ClusterState, *changes: Edit) -> ClusterState:
     return reduce(lambda result, change: change(result), changes, state)
+
+
+def lose_members(state: ClusterState, *hosts: str) -> ClusterState:
+    """Return what pawl observes without SSH after these etcd members have exited."""
+    running = [m for m in state.members if m.host not in hosts and m.version]
+    versions = dict.fromkeys(("version", "cluster_version", "storage_version"))
+    evidence = {"endpoint": "closed", "is_connected": False if running else None}
+    for host in hosts:
+        if edits.is_leader(state, host):
+            state = edits.move_leader(state, host)
+        state = edits.member(state, host, healthy=False, leader=False, **versions, **evidence)
+    if 2 * len(running) <= len(state.members):
+        state = replace(state, members=tuple(replace(m, healthy=False) for m in state.members))
+    return state
 
 
 def waive(ctx: Context, found: Finding) -> None:

@@ -31,7 +31,7 @@ from pawl.core.planning.rollback import manual_repair
 from pawl.core.planning.rollback.restore import RestoredVersions
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.preflight.rollback_checks import rollback_preflight
-from pawl.core.rules import down_components, interrupted
+from pawl.core.rules import interrupted, outages
 from pawl.core.rules.excluded_workers import Exclusion, exclude
 
 
@@ -61,7 +61,7 @@ async def plan_for_target(
     make = partial(planner.plan_rollback, state, target, cluster.config, origin, restored=restored)
     waived: list[Finding] = []
     binaries: tuple[Binaries, ...] = ()
-    can_confirm = plan_records.trusted_hosts(state) or any(a.ready for a in state.api_servers)
+    can_confirm = plan_records.trusted_hosts(state) or state.has_api
     # Others may be able to write to the journal, so the hosts must confirm the upgrade's plan.
     if (
         can_confirm
@@ -77,7 +77,7 @@ async def plan_for_target(
         codes = {Code.GROUP_MAY_RUN_ETCD, *(() if is_past else Code.having(Trait.WORKLOAD))}
         waived = [f for f in upgrade.findings if f.waived and f.code in codes]
     repair = partial(planner.plan_repair, state, target, cluster.config, origin, binaries=binaries)
-    if restored is not None and down_components.has_outage(state):
+    if restored is not None and outages.has_outage(state):
         plan = repair(restored=restored)  # The restore needs only the binaries.
     elif restored is not None or (plan := repair()) is None:
         _require_readable(state, target)

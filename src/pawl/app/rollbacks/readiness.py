@@ -75,7 +75,7 @@ async def with_readiness(
         found.append(
             unread_source("release data", f"this pawl version ends at {downgrade.data.newest}")
         )
-    has_api = any(server.ready for server in state.api_servers)
+    has_api = state.has_api
     if not has_api:
         found.append(_unchecked_objects(old, state))
         skipped |= dict.fromkeys(("scan", "inventory"), "the API is down")
@@ -174,7 +174,7 @@ async def _check_settings(
     old: Version,
 ) -> list[Finding]:
     """Compare the hosts' settings with the release data, and then test them with old binaries."""
-    api = await cluster.api_facts() if any(a.ready for a in state.api_servers) else None
+    api = await cluster.api_facts() if state.has_api else None
     joining = [api.kubelet_config] if api and api.kubelet_config else []
 
     def report(host: str, name: str, problem: str, where: Location | str) -> Finding:

@@ -99,7 +99,7 @@ async def prepare_restore(cluster: Cluster, state: ClusterState, origin: Origin)
         )
         raise Refused([reason])
     (upgrade, view), snapshot = found, snapshots[origin.snapshot]
-    if manual_restore.is_required(state) and not any(a.ready for a in state.api_servers):
+    if manual_restore.is_required(state) and not state.has_api:
         return await _manual_restore(cluster, state, snapshot)  # Nothing can be reverted first.
     if not await plan_records.read(cluster, upgrade):  # The restore takes versions from this plan.
         reason = (

@@ -40,7 +40,7 @@ from pawl.core.planning.api_server_stops import API_SERVER
 from pawl.core.planning.rollback import restore as restore_procedure
 from pawl.core.planning.rollback.restore import RestoredVersions, RestoreStep
 from pawl.core.ports.lock import LockRecord
-from pawl.core.rules import down_components
+from pawl.core.rules import outages
 
 if TYPE_CHECKING:
     from pawl.app.session.complete import Session
@@ -100,7 +100,7 @@ async def roll_back(
         f"If pawl stops after the outage has begun, run: pawl etcd restore {shlex.quote(str(file))}"
     )
     result = await run(session, prepared, report)
-    if not down_components.has_outage(prepared.state):
+    if not outages.has_outage(prepared.state):
         return result
     remaining = (
         "The control plane was down, so the nodes were not rolled back first. Run "

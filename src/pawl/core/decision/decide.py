@@ -30,6 +30,7 @@ from pawl.core.model.actions import (
 )
 from pawl.core.model.actions.action import Action
 from pawl.core.model.actions.control_plane_node import included_member
+from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.actions.etcd_member import EtcdMemberAction
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
@@ -38,7 +39,7 @@ from pawl.core.model.plural import counted
 from pawl.core.model.run_state import WAITING, RunState
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.model.version import Version
-from pawl.core.rules import down_components, drift, interrupted, invariants, quorum
+from pawl.core.rules import drift, health, interrupted, invariants, outages, quorum
 from pawl.core.scheduling import scheduling
 
 MAX_ATTEMPTS = 3
@@ -193,7 +194,8 @@ def _half_done(step: Step, view: RunState, state: ClusterState) -> bool:
     """
     if not view.step(step.id).attempts:
         return False
-    return step.action.location in {*_outages(state), *(n.name for n in state.nodes if not n.ready)}
+    hosts = {host for host, _ in _outages(state)} | {n.name for n in state.nodes if not n.ready}
+    return step.action.location in hosts
 
 
 def _quarantine_summary(view: RunState) -> str:
@@ -344,7 +346,7 @@ def _start_blocker(
         if not interrupted.explained(u, state, target)
     ]
     if unread:
-        why = down_components.describe_crash_loop(state)
+        why = outages.describe_crash_loop(state)
         return f"{why or ''} {unread[0].source} could not be read ({unread[0].why}).".lstrip()
     if action.NON_DISRUPTIVE:
         return None
@@ -353,18 +355,18 @@ def _start_blocker(
         if why:
             return why
     if isinstance(action, BackupEtcd | MoveEtcdLeader | EnableEtcdDowngrade):
-        unhealthy = [m.name for m in state.voters if not m.healthy]
-        if unhealthy and not isinstance(action, BackupEtcd):
-            return f"etcd member {', '.join(unhealthy)} is not healthy."
+        for member in (health.assess(state, m.host, "etcd") for m in state.voters):
+            if not member.works and not isinstance(action, BackupEtcd):
+                return f"{member}."
         if not quorum.has_quorum(state):
             return "etcd has no quorum."
         if alarm := quorum.alarm_blocker(state):
             return alarm
     if action.on_control_plane or action.maintenance.components:
-        why = _control_plane_blocker(action, state)
+        why = _control_plane_blocker(action, target, state)
         if why:
             return why
-    elif why := down_components.describe_crash_loop(state, everywhere=True):
+    elif why := outages.describe_crash_loop(state, everywhere=True):
         return why  # No pod would be replaced.
     if action.node and not _reverts_failed_node(action, state):
         why = _node_blocker(action.node, state, busy)
@@ -375,33 +377,40 @@ def _start_blocker(
     return next(iter(invariants.broken_by(action, state)), None)
 
 
-def _outages(state: ClusterState) -> dict[str, str]:
-    """Return a description of the outage on each control plane or etcd host that has one."""
-    out: dict[str, str] = {}
-    for member in state.voters:
-        if not member.healthy:
-            out[member.host] = f"etcd member {member.name} is not healthy"
-    for server in state.api_servers:
-        if not state.is_serving(server.host):
-            out[server.host] = f"API server {server.host} is not serving"
-    for controller in state.controllers:
-        if not controller.healthy:
-            out.setdefault(
-                controller.host, f"{controller.component} on {controller.host} is not healthy"
-            )
+def _outages(state: ClusterState) -> dict[tuple[str, str], str]:
+    """Describe each control plane component that cannot be relied on, by host and name."""
+    learners = {(m.host, "etcd") for m in state.members if m.learner}
+    out = {}
+    for each in health.control_plane(state):
+        key = each.host, each.component
+        if not each.is_reliable and key not in learners:
+            out[key] = str(each)
+        elif each.component == health.API_SERVER and not state.is_serving(each.host):
+            out[key] = f"{each.subject} is not serving"
     return out
 
 
-def _control_plane_blocker(action: Action, state: ClusterState) -> str | None:
+def _control_plane_blocker(action: Action, target: Target, state: ClusterState) -> str | None:
     """Return the reason why the action's control plane host cannot be taken down, or None.
 
     Only one host may be out of service at a time, whether for etcd, an API server or a controller.
-    If the action's own host is already down, the action may always proceed and complete its work.
+    A component's outage excuses its own stop, but not that of its neighbors on the host.
     """
-    out = _outages(state)
-    if not out or action.location in out:
+    host, out = action.location, _outages(state)
+    if not out or host in interrupted.unfinished_hosts(state, target):
+        return None  # Only this action can return a half-changed host to service.
+    during = action.during(state)
+    names = (health.API_SERVER, "etcd", *CONTROLLERS)
+    stopped = {(host, name) for name in names if during.installed(host, name).stopped_by_pawl}
+    own = {key for key in out if key[0] == host}
+    is_target = own if action.REMOVES_MACHINE else own & stopped
+    if is_target and stopped <= own:
         return None
-    return f"{next(iter(out.values()))}, so {action.location} cannot be taken out of service."
+    takes_whole_host = bool(action.node or action.maintenance.components)
+    if own == out.keys() and (is_target or takes_whole_host):
+        return None
+    reason = next((why for key, why in out.items() if key not in own), next(iter(out.values())))
+    return f"{reason}, so {host} cannot be taken out of service."
 
 
 def _reverts_failed_node(action: Action, state: ClusterState) -> bool:

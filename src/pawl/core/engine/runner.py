@@ -51,8 +51,8 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState
 from pawl.core.ports.lock import LocalLock, LockRecord
-from pawl.core.rules.down_components import is_api_down
 from pawl.core.rules.drift import same_cluster
+from pawl.core.rules.outages import is_api_down
 
 T = TypeVar("T")
 TICK_SECONDS = 1.0
@@ -181,7 +181,7 @@ class Runner:
             LockRecord(holder=self._fence.holder, epoch=self._fence.epoch, run=self._journal.run)
         )
         # If the API is down now, the last step of the rollback writes this record.
-        if any(a.ready for a in state.api_servers) and not initial_view.run:
+        if state.has_api and not initial_view.run:
             try:
                 await upgrade_records.record_rollback(self._ports, self._plan, state)
             except PawlError:
@@ -201,7 +201,7 @@ class Runner:
                 **self._journal.stamp(),
             )
         )
-        if any(a.ready for a in state.api_servers) and not initial_view.aborted:
+        if state.has_api and not initial_view.aborted:
             warning = await upgrade_records.write(self._ports.kube, self._plan, self._journal.run)
             if warning:
                 self._report_wait(warning)

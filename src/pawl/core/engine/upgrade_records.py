@@ -104,7 +104,7 @@ async def read(kube: Kube, state: ClusterState) -> Records:
         Unreachable: The API does not respond.
     """
     found = Records()
-    if not any(a.ready for a in state.api_servers):
+    if not state.has_api:
         return found
     running = max(api_server_versions(state)).minor_line
     for minor in (running, running + 1):

@@ -24,8 +24,8 @@ from pawl.core.planning.maintenance_steps import roll_back_containerd
 from pawl.core.planning.rollout import roll_back_pools
 from pawl.core.preflight.checks.nodes import unknown_host_remedy
 from pawl.core.rules import interrupted, rollback_limits
-from pawl.core.rules.down_components import has_crashed_kubelet
 from pawl.core.rules.excluded_workers import workers_of
+from pawl.core.rules.outages import has_crashed_kubelet
 from pawl.core.rules.versions import version_of
 
 

@@ -87,7 +87,7 @@ from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.release_data.store import ReleaseData, default_release_data
 from pawl.core.release_data.table import data_version
-from pawl.core.rules import down_components, interrupted, skew
+from pawl.core.rules import health, interrupted, skew
 from pawl.core.rules.access_gaps import access_gaps
 from pawl.core.rules.connectivity import connection_failure
 from pawl.core.rules.default_etcd import MINIMUM, required
@@ -323,7 +323,7 @@ def plan_repair(
     """Return the plan that repairs the control plane with the target's versions, or None if they
     repair nothing. With `restored`, it only stages binaries. See `plan_rollback` for the arguments.
     """
-    listed = down_components.with_unlisted_members(state)
+    listed = health.with_unlisted_members(state)
     draft = Draft(state=listed, target=target, config=config, releases={}, binaries=binaries)
     if restored is not None:
         needed = Draft(state=state, target=target, config=config, releases={}, binaries=binaries)

@@ -33,10 +33,10 @@ from pawl.core.planning.backups import back_up
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.etcd import needs_downgrade
 from pawl.core.preflight.checks.hosts import disk_blockers
-from pawl.core.rules import down_components as down
-from pawl.core.rules import quorum, rollback_limits
+from pawl.core.rules import health, outages, quorum, rollback_limits
 from pawl.core.rules.deletions import runs_no_etcd
-from pawl.core.rules.down_components import API_SERVER
+from pawl.core.rules.etcd_data import old_binary_blocker
+from pawl.core.rules.health import API_SERVER
 
 _SNAPSHOT_REASON = "Takes a snapshot before the old version changes any object."
 
@@ -45,20 +45,23 @@ def find_repairs(
     state: ClusterState, target: Target, skipped_hosts: Collection[str] = ()
 ) -> list[RepairComponent]:
     """Return the repairs in their order, or [] if the target changes no component that is down."""
-    state = projected = down.with_unlisted_members(state)
+    state = projected = health.with_unlisted_members(state)
     # The first host gets its controllers before the second one gets its API server.
-    places = [(host, "etcd") for host in down.hosts_of(state, "etcd")]
-    places += [(a.host, name) for a in state.api_servers for name in down.COMPONENTS[1:]]
+    places = [(host, "etcd") for host in health.hosts_of(state, "etcd")]
+    places += [(a.host, name) for a in state.api_servers for name in health.COMPONENTS[1:]]
     repairs: list[RepairComponent] = []
     is_needed = False
     for host, name in places:
         it = state.installed(host, name)
-        if host in skipped_hosts or not (it.stopped_by_pawl or down.is_down(state, host, name)):
+        if host in skipped_hosts or not (
+            it.stopped_by_pawl or health.assess(state, host, name).has_failed
+        ):
             continue
-        can_start = it.selected_version and (not it.pod or down.has_kubelet(state, host))
-        if not can_start or down.lacks_dependency(projected, host, name):
+        has_ssh = any(h.name == host and h.reachable for h in state.hosts)
+        can_start = it.selected_version and (not it.pod or outages.has_kubelet(state, host))
+        if not (has_ssh and can_start) or outages.lacks_dependency(projected, host, name):
             continue
-        is_consequence = down.lacks_dependency(state, host, name)
+        is_consequence = outages.lacks_dependency(state, host, name)
         source = it.selected_version
         version = _replacement(state, target, host, name) or source
         if is_consequence and name == API_SERVER:
@@ -90,7 +93,7 @@ def _replacement(state: ClusterState, target: Target, host: str, name: str) -> s
     current, wanted = Version.parse(installed.selected_version), Version.parse(release)
     if not target.previous:
         # This upgrade has no preflight checks, so it excludes a component that someone stopped.
-        is_failing = installed.restarts >= down.CRASHES or installed.state == "up"
+        is_failing = installed.restarts >= health.CRASHES or installed.state == "up"
         is_patch = wanted > current and wanted.minor_line == current.minor_line
         return release if is_patch and is_failing else None
     if wanted >= current or (name == API_SERVER and target.emulate):
@@ -99,26 +102,8 @@ def _replacement(state: ClusterState, target: Target, host: str, name: str) -> s
         changes_minor = wanted.minor_line < current.minor_line
         if changes_minor and needs_downgrade(state, wanted):
             return None
-        return None if etcd_data_blocker(state, str(current), release) else release
+        return None if old_binary_blocker(state, str(current), release) else release
     return None if rollback_limits.downgrade_blocker(state, wanted.minor_line) else release
-
-
-def etcd_data_blocker(state: ClusterState, source: str, target: str) -> str | None:
-    """Return why etcd `target` may be unable to read the data of a member that ran `source`."""
-    minor = Minor.parse(target)
-    if minor >= Minor.parse(source):
-        return None
-    if reported := [m for member in state.members if (m := minor_of(member.cluster_version or ""))]:
-        if max(reported) <= minor:
-            return None
-        return f"the cluster version is already {max(reported)}, so etcd {target} cannot start."
-    # The cluster version cannot rise while a member runs the old binary.
-    for host in down.hosts_of(state, "etcd"):
-        it = state.installed(host, "etcd")
-        is_stable = it.state == "up" and state.taken_at - it.since >= down.STARTUP_SECONDS
-        if is_stable and minor_of(it.running_version) == minor:
-            return None
-    return f"the cluster version is unknown, so etcd {target} may be unable to read the data."
 
 
 def find_kubelet_repairs(state: ClusterState, target: Target) -> list[UpgradeNode]:
@@ -129,13 +114,17 @@ def find_kubelet_repairs(state: ClusterState, target: Target) -> list[UpgradeNod
     if not (target.previous and target.kubernetes and target.includes("nodes")):
         return []
     release, repairs = Version.parse(target.kubernetes), []
-    for host in down.hosts_of(state, API_SERVER):
+    for host in health.hosts_of(state, API_SERVER):
         node, source = state.node_on(host), state.installed(host, "kubelet").selected_version
         if not (node and source and target.selects_node(node, state)):
             continue
         current = Version.parse(source)
         can_revert = release < current and current.minor_line <= release.minor_line + 1
-        if can_revert and down.has_crashed_kubelet(state, host) and down.lacks_kubelet(state, host):
+        if (
+            can_revert
+            and outages.has_crashed_kubelet(state, host)
+            and outages.lacks_kubelet(state, host)
+        ):
             pods = stacked.static_pods_of(host, state)
             repairs.append(
                 UpgradeNode(node=node.name, source=source, target=str(release), restarts=pods)
@@ -160,7 +149,7 @@ def add_machine_repairs(draft: Draft) -> None:
     state, target = draft.state, draft.target
     if target.emulate or not target.previous:
         return
-    has_api = any(server.ready for server in state.api_servers)
+    has_api = state.has_api
     for group in (g for g in state.groups if draft.includes(g.role)):
         if not (broken := _repairable_machines(state, group, target)):
             continue
@@ -173,7 +162,7 @@ def add_machine_repairs(draft: Draft) -> None:
             source = f"{version.minor_line + 1}.0" if is_newer else ""
         if not source or Version.parse(source) <= version:
             continue
-        if group.role == "etcd" and etcd_data_blocker(state, source, release):
+        if group.role == "etcd" and old_binary_blocker(state, source, release):
             continue
         kubelets = [h.component("kubelet").version for h in state.hosts]
         kubelets += [node.kubelet or "" for node in state.nodes]
@@ -232,8 +221,8 @@ def _repairable_machines(state: ClusterState, group: Group, target: Target) -> l
     release = target.etcd if group.role == "etcd" else target.kubernetes
     if group.role == "worker" or not release:
         return []
-    version, has_api = Version.parse(release), any(a.ready for a in state.api_servers)
-    if not (has_api or down.is_api_down(state)):
+    version, has_api = Version.parse(release), state.has_api
+    if not (has_api or outages.is_api_down(state)):
         return []
     if group.role == "etcd":
         if needs_downgrade(state, version) or (quorum.has_quorum(state) and not has_api):
@@ -244,7 +233,7 @@ def _repairable_machines(state: ClusterState, group: Group, target: Target) -> l
     return [
         m
         for m in group.active
-        if m.name in names and (has_api or down.is_machine_down(state, m.name))
+        if m.name in names and (has_api or outages.is_machine_down(state, m.name))
     ]
 
 
@@ -256,7 +245,7 @@ def _broken_machines(state: ClusterState, group: Group, release: str) -> list[st
         name
         for name in names
         if not machines.is_release(machines.running_version(state, group.role, name), release)
-        if down.is_machine_down(state, name)
+        if outages.is_machine_down(state, name)
         or any(c.host == name and not c.healthy for c in state.controllers)
     ]
 
@@ -362,11 +351,11 @@ def can_repair(state: ClusterState, target: Target) -> bool:
 
 def repair_advice(plan: Plan, run: str, state: ClusterState) -> str | None:
     """Name a crash loop that a rollback of this run would end, and the command for it."""
-    cause = down.describe_crash_loop(state)
+    cause = outages.describe_crash_loop(state)
     for it in state.controllers if not cause else ():
         if not it.healthy and machines.group_of(state, it.host):
             cause = f"{it.component} on {it.host} is not healthy."
-    if state.groups and not cause and down.is_api_down(state):
+    if state.groups and not cause and outages.is_api_down(state):
         cause = "All API servers are down."  # Their mirror pods cannot be read.
     if not cause or plan.replaces_without_api:  # The failed step has better advice.
         return None

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import abbreviate
-from pawl.core.rules.down_components import describe_outage
+from pawl.core.rules.outages import describe_outage
 
 _CHECK_ROUTE = (
     "Check the route from this machine and the credentials. If a firewall blocks the port, set "

@@ -23,7 +23,7 @@ from pawl.core.model.facts.cluster import (
 )
 from pawl.core.model.plan import Target
 from pawl.core.model.version import Version, has_reached, minor_of
-from pawl.core.rules import down_components, skew
+from pawl.core.rules import health, outages, skew
 from pawl.core.rules.drift import is_about_host
 
 _ORDERLY = ("down", "starting", "stopping")
@@ -51,8 +51,8 @@ def _has_failed(host: str, component: str, state: ClusterState) -> bool:
     """Return whether a component has had time to start, and has everything that it needs."""
     return (
         state.installed(host, component).state == "starting"
-        and down_components.is_down(state, host, component)
-        and not down_components.lacks_dependency(state, host, component)
+        and health.assess(state, host, component).has_failed
+        and not outages.lacks_dependency(state, host, component)
     )
 
 
@@ -128,6 +128,12 @@ def out_of_service(state: ClusterState, target: Target) -> list[str]:
     return sorted(hosts | {a.host for a in state.api_servers if is_server_interrupted(a, state)})
 
 
+def unfinished_hosts(state: ClusterState, target: Target) -> list[str]:
+    """Return the hosts where an unfinished step left a control plane component out of service."""
+    controllers = [c.host for c in state.controllers if is_controller_interrupted(c, state)]
+    return out_of_service(state, target) + controllers
+
+
 def is_node_interrupted(n: Node, state: ClusterState) -> bool:
     """Return whether a node's state is explained by an unfinished upgrade step: either pawl
     cordoned the node, or it is a new replacement node that is not Ready yet."""
@@ -155,8 +161,7 @@ def unexplained(state: ClusterState, target: Target) -> tuple[Unread, ...]:
 def explained(unread: Unread, state: ClusterState, target: Target) -> bool:
     """Return whether a data source could not be read only because an unfinished upgrade step
     stopped it."""
-    hosts = out_of_service(state, target)
-    hosts += [c.host for c in state.controllers if is_controller_interrupted(c, state)]
+    hosts = unfinished_hosts(state, target)
     hosts += [n.host or n.name for n in state.nodes if is_node_interrupted(n, state)]
     hosts += [n.name for n in state.nodes if is_node_interrupted(n, state)]
     return any(is_about_host(unread, h) for h in hosts)

@@ -17,6 +17,7 @@ downtime, and the other member of a pair must be healthy before each restart.
 from __future__ import annotations
 
 from pawl.core.model.facts.cluster import ClusterState, EtcdMember
+from pawl.core.rules import health
 
 
 def size(voters: int) -> int:
@@ -34,6 +35,21 @@ def has_quorum(state: ClusterState) -> bool:
     return not voters or sum(m.healthy for m in voters) >= size(len(voters))
 
 
+def may_break_quorum(state: ClusterState, host: str) -> bool:
+    """Return whether etcd may have a quorum that ends if the member on `host` stops.
+
+    A member that does not respond to pawl may still vote, so its silence proves nothing.
+    """
+    state = health.with_unlisted_members(state)
+    own = health.assess(state, host, "etcd")
+    if own.status == "down" or len(healthy_others(state, host)) >= size(len(state.voters)):
+        return False
+    if health.has_proven_quorum(state):
+        return True
+    # A member of a quorum that responds at all also serves linearizable reads.
+    return not any(m.host == host and m.version for m in state.members)
+
+
 def restart_causes_outage(state: ClusterState) -> bool:
     """Return whether etcd has only one or two voting members, so that restarting one causes
     downtime."""
@@ -43,15 +59,20 @@ def restart_causes_outage(state: ClusterState) -> bool:
 def stop_blocker(state: ClusterState, host: str) -> str | None:
     """Return the reason why the etcd member on `host` cannot be stopped now, or None if it can.
 
-    A member that is already down may always be worked on. This cannot make the outage worse, and it
-    restores quorum if a second member has failed in the meantime.
+    A member that is confirmed to be down may always be worked on. This cannot make the outage
+    worse, and it restores quorum if a second member has failed in the meantime.
     """
     voters = state.voters
     target = state.member(host)
     if target is None:
         return f"no etcd member is known on {host}."
-    if len(voters) == 1 or not target.healthy:
+    own = health.assess(state, host, "etcd")
+    if len(voters) == 1 or own.status == "down":
         return None
+    if not own.works:
+        if not may_break_quorum(state, host):
+            return None
+        return f"{own}. It is not confirmed to be down, and the quorum may depend on it."
     member_ids = [m.member_id for m in state.members if m.host == host]
     if len(member_ids) > 1:
         return (
@@ -71,6 +92,9 @@ def stop_blocker(state: ClusterState, host: str) -> str | None:
             f"etcd member {', '.join(unhealthy)} is not healthy; pawl stops {host} only if all "
             "other members are healthy."
         )
+    for other in (health.assess(state, m.host, "etcd") for m in others):
+        if other.status == "unstable" and own.status == "healthy":
+            return f"{other}; pawl stops {host} only if all other members are stable."
     learners = [m.name for m in state.members if m.learner]
     if learners:
         return f"etcd member {', '.join(learners)} is a learner: promote or remove it first."

@@ -78,16 +78,19 @@ def uses_local_api_server(host: str, component: str, state: ClusterState) -> boo
     return endpoint != "" and endpoint in (facts.address, name)
 
 
-def dependent_controllers(host: str, state: ClusterState) -> list[str]:
-    """Return the controllers that may have no API server other than the one on their own host."""
+def has_only_local_api_server(host: str, component: str, state: ClusterState) -> bool:
+    """Return whether a controller may have no API server other than the one on its own host."""
     urls = found.api_server_urls if (found := state.host(host)) else {}
-    return [
-        name
-        for name in CORE_CONTROLLERS
-        if len(state.api_servers) == 1
-        or host_and_port(urls.get(name, ""))[0] in LOOPBACK
-        or uses_local_api_server(host, name, state)
-    ]
+    return (
+        len(state.api_servers) == 1
+        or host_and_port(urls.get(component, ""))[0] in LOOPBACK
+        or uses_local_api_server(host, component, state)
+    )
+
+
+def dependent_controllers(host: str, state: ClusterState) -> list[str]:
+    """Return the controllers that stop working with the API server on their host."""
+    return [name for name in CORE_CONTROLLERS if has_only_local_api_server(host, name, state)]
 
 
 def _local_api_ranges(state: ClusterState) -> dict[tuple[str, str], tuple[Minor, Minor] | None]:

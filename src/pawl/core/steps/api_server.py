@@ -24,11 +24,10 @@ from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Host
-from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.balancing import BalancerTiming
 from pawl.core.model.version import Minor, Version
 from pawl.core.ports.balancer import Balancer
-from pawl.core.rules import drift, skew
+from pawl.core.rules import health, skew
 from pawl.core.steps import component, controllers
 from pawl.core.steps.control_plane_checks import SERVING, are_crashing, can_drain, serving_blocker
 from pawl.core.steps.executors import performs
@@ -125,21 +124,11 @@ def unready_reason(host: str, version: str, emulate: str, state: ClusterState) -
     """Return why the API server is not ready with the expected binary version and emulated version,
     or None if it is."""
     server = state.api_server(host)
-    if server is None or server.version is None:
-        return (
-            f"API server {host} does not respond "
-            f"yet{drift.read_error_suffix(COMPONENT, host, state)}."
-        )
-    if server.version != version:
-        return f"API server {host} reports version {server.version}, not {version}."
     # Servers before 1.33 do not report their emulated version. Their flags were compared instead.
-    expected = Minor.parse(emulate or version)
-    if server.emulation_version and Minor.parse(server.emulation_version) != expected:
-        return f"API server {host} emulates {server.emulation_version}, not {expected}."
-    if not server.ready:
-        failing = abbreviate([c.name for c in server.checks if not c.ok], 1)
-        return f"API server {host} is not ready yet{f' ({failing})' if failing else ''}."
-    return None
+    emulated = server.emulation_version if server and server.version == version else None
+    if emulated and Minor.parse(emulated) != (expected := Minor.parse(emulate or version)):
+        return f"API server {host} emulates {emulated}, not {expected}."
+    return health.unready_reason(host, COMPONENT, version, state)
 
 
 async def balancer_entry(
@@ -193,8 +182,8 @@ async def _revert_stop(ctx: Context, host: str) -> None:
 async def _revert_drain(ctx: Context, host: str) -> None:
     """Return a drained API server and its controllers to service if the server is ready."""
     state = await ctx.observe(parts=SERVING)
-    member, server = state.balancer_member(host), state.api_server(host)
-    if server and server.ready:
+    member = state.balancer_member(host)
+    if health.works(state, host, COMPONENT):
         if member and member.admin != "ready":
             await enter_balancer(ctx, host)
         await controllers.start_stopped(ctx, host)
@@ -338,12 +327,7 @@ async def enter_balancer(ctx: Context, host: str) -> None:
     """
     state = await ctx.observe(parts=SERVING)
     balancer, config = ctx.ports.balancer, ctx.ports.config.load_balancer
-
-    def ready(current: ClusterState) -> str | None:
-        server = current.api_server(host)
-        is_ready = server is not None and server.ready
-        return None if is_ready else f"API server {host} is not ready to rejoin the load balancer."
-
+    ready = partial(health.unready_reason, host, COMPONENT, "")
     entry = await balancer_entry(balancer, host, state) if balancer else None
     if balancer and entry:
         await _join(ctx, balancer, entry, ready)

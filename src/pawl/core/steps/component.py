@@ -35,7 +35,7 @@ from pawl.core.model.facts.cluster import ClusterState, Host, Installed
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.ports.hosts import HostRelease
 from pawl.core.ports.observer import StatePart
-from pawl.core.rules.down_components import CRASHES
+from pawl.core.rules.health import CRASHES
 from pawl.core.steps import binaries, staging, startup, startup_failure
 from pawl.core.steps.control_plane_checks import stop_conditions
 from pawl.core.steps.reachability import unreachable_reason, wait_for_host

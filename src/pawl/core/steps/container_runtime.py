@@ -17,8 +17,9 @@ from pawl.core.model.binaries import HostComponent
 from pawl.core.model.errors import ArtifactError, StepFailed, Temporary
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.settings.layout import CONTAINERD
+from pawl.core.rules.health import API_SERVER
 from pawl.core.steps import component, staging, static_pods
-from pawl.core.steps.control_plane_checks import API_SERVER, SERVING
+from pawl.core.steps.control_plane_checks import SERVING
 from pawl.core.steps.reachability import wait_for_host
 from pawl.core.steps.startup_failure import StartFailed
 

@@ -5,17 +5,19 @@ from __future__ import annotations
 from collections.abc import Collection
 from functools import partial
 
+from msgspec.structs import replace
+
 from pawl.core.engine.context import Context
 from pawl.core.engine.gate import Check
 from pawl.core.model.actions import RepairComponent
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated, violated_if
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.observer import StatePart
-from pawl.core.rules import down_components, quorum
+from pawl.core.rules import health, quorum
 from pawl.core.rules.etcd import MAX_LAG_ENTRIES
+from pawl.core.rules.health import API_SERVER
 from pawl.core.steps import etcd_health
 
-API_SERVER = "kube-apiserver"
 SERVING: frozenset[StatePart] = frozenset({"api", "balancer"})
 """The parts of the cluster state that show whether the API servers are serving traffic."""
 _PARTS = {"etcd": etcd_health.ETCD, API_SERVER: SERVING}
@@ -43,7 +45,8 @@ async def can_stop(ctx: Context, host: str, components: Collection[str]) -> Verd
     if API_SERVER not in components:
         return HOLDS
     entry = state.balancer_member(host)
-    if entry and entry.admin == "ready" and len(state.api_servers) > 1 and _is_ready(host, state):
+    is_routed = entry is not None and entry.admin == "ready" and len(state.api_servers) > 1
+    if is_routed and health.works(state, host, API_SERVER):
         # The watchdog on the load balancer's host can revert a drain.
         return Violated(f"The load balancer sends traffic to {host} again.")
     return _others_serve(ctx, host)
@@ -54,7 +57,7 @@ async def are_crashing(ctx: Context, host: str, components: Collection[str]) -> 
     no redundancy. It is read again only if the last observation suggests that."""
 
     def are_all_crashing(state: ClusterState) -> bool:
-        return all(down_components.is_crashing(state, host, name) for name in components)
+        return all(health.assess(state, host, name).is_crashing for name in components)
 
     parts = frozenset(part for name in components for part in _PARTS[name])
     return are_all_crashing(ctx.state) and are_all_crashing(await ctx.observe(host, parts=parts))
@@ -68,10 +71,14 @@ async def can_drain(ctx: Context, host: str) -> Verdict:
 
 def serving_blocker(host: str, state: ClusterState) -> str | None:
     """Return why this API server cannot be stopped, or None if all the others are serving."""
-    down = [a.host for a in state.api_servers if a.host != host and not state.is_serving(a.host)]
-    if not down:
-        return None
-    return f"API server {', '.join(down)} is not serving, so {host} must keep running."
+    others = [a.host for a in state.api_servers if a.host != host]
+    if down := [other for other in others if not state.is_serving(other)]:
+        return f"API server {', '.join(down)} is not serving, so {host} must keep running."
+    if health.assess(state, host, API_SERVER).status == "healthy":
+        for other in (health.assess(state, other, API_SERVER) for other in others):
+            if other.status == "unstable":
+                return f"{other}, so {host} must keep running."
+    return None
 
 
 def _others_serve(ctx: Context, host: str) -> Verdict:
@@ -87,51 +94,50 @@ def _keeps_quorum(host: str, state: ClusterState) -> Verdict:
     member = state.member(host)
     if member is None:
         return Unknown(f"etcd's member list could not be read, or has no member on {host}.")
-    if not member.healthy and quorum.healthy_others(state, host) and _is_needed(host, state):
-        return Unknown(f"etcd member {host} does not respond, but may still be part of the quorum.")
+    if not member.healthy and len(state.voters) > 1 and quorum.may_break_quorum(state, host):
+        return Unknown(_describe_risk(state, host, "etcd"))
     return violated_if(etcd_health.stop_blocker(host, MAX_LAG_ENTRIES, state))
 
 
 async def _is_dispensable(ctx: Context, host: str, components: Collection[str]) -> Verdict:
-    """Check that a component that failed to start has not since become essential.
+    """Check that neither the quorum nor the API depends on a component that has failed.
 
-    Its failure can make etcd and the API unreadable, so it is sufficient that the host reports the
-    component as stopped or crashing. The load balancer is not needed.
+    The other members and servers need not be healthy. An automatic rollback may also stop the only
+    API server or one of two etcd members, because its plan has announced that downtime.
     """
-    if ctx.plan.is_repair:
+    is_repair = ctx.plan.is_repair
+    if is_repair:
         state = await ctx.observe(host, parts=SERVING | etcd_health.ETCD)
-        if all(down_components.is_down(state, host, name) for name in components):
-            return HOLDS
-    state = await ctx.observe(
-        host, parts=frozenset({"etcd", "api"} if API_SERVER in components else {"etcd"})
-    )
-    member, ready = state.member(host), [a.host for a in state.api_servers if a.ready]
-
-    def may_work(component: str) -> bool:
-        found, it = state.host(host), state.installed(host, component)
-        is_stable = not it.restarts or state.taken_at - it.since >= down_components.STARTUP_SECONDS
-        return not (found and found.reachable) or (it.state == "up" and is_stable)
-
-    if "etcd" in components and len(ctx.plan.source.members or ctx.plan.source.disks) > 2:
-        if member and member.healthy and _is_needed(host, state):
-            return Violated(f"etcd member {host} has recovered, and the quorum depends on it.")
-        # Members that respond and are all unhealthy have no quorum that the stop could break.
-        has_no_quorum = member and member.version and not quorum.healthy_others(state, host)
-        if may_work("etcd") and (not member or _is_needed(host, state)) and not has_no_quorum:
-            return Unknown(f"etcd member {host} is running, and the quorum may depend on it.")
-    if API_SERVER in components and len(state.api_servers) != 1:
-        if ready == [host]:
-            return Violated(f"API server {host} has recovered, and no other API server is ready.")
-        if may_work(API_SERVER) and not ready and not any(a.version for a in state.api_servers):
-            return Unknown(f"no API server responds, so {host} may be the only one that is ready.")
+    else:  # A rollback must not wait for an unreachable load balancer, or trust its old state.
+        state = replace(await ctx.observe(host, parts=frozenset({"etcd", "api"})), balancer=())
+    at_risk = []
+    has_spare_member = len(ctx.plan.source.members or ctx.plan.source.disks) > 2
+    if (is_repair or has_spare_member) and quorum.may_break_quorum(state, host):
+        at_risk.append("etcd")
+    others = (a.host for a in state.api_servers if a.host != host)
+    if (is_repair or len(state.api_servers) != 1) and not any(map(state.is_serving, others)):
+        server, own = state.api_server(host), health.assess(state, host, API_SERVER)
+        if own.works or not (own.status == "down" or (server and server.version)):
+            at_risk.append(API_SERVER)
+    for name in (name for name in at_risk if name in components):
+        if health.works(state, host, name):
+            return Violated(_describe_risk(state, host, name))
+        is_proven = name == "etcd" and health.has_proven_quorum(state)
+        if is_proven or not _has_just_crashed(state, host, name):
+            return Unknown(_describe_risk(state, host, name))
     return HOLDS
 
 
-def _is_needed(host: str, state: ClusterState) -> bool:
-    """Return whether the other healthy members of a redundant cluster are fewer than a quorum."""
-    voters = len(state.voters)
-    return voters > 2 and len(quorum.healthy_others(state, host)) < quorum.size(voters)
+def _has_just_crashed(state: ClusterState, host: str, component: str) -> bool:
+    """Return whether the host reports that a component is not running, or is between crashes."""
+    found, it = state.host(host), state.installed(host, component)
+    is_failing = it.state != "up" or (it.restarts and not health.is_stable(state, host, component))
+    return bool(found and found.reachable and is_failing)
 
 
-def _is_ready(host: str, state: ClusterState) -> bool:
-    return any(a.host == host and a.ready for a in state.api_servers)
+def _describe_risk(state: ClusterState, host: str, component: str) -> str:
+    found = health.assess(state, host, component)
+    dependent = "the quorum" if component == "etcd" else "the API"
+    if found.works:
+        return f"{found.subject} works again, and {dependent} depends on it."
+    return f"{found}. It is not confirmed to be down, and {dependent} may depend on it."

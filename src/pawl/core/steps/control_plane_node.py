@@ -28,6 +28,7 @@ from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.plural import counted
+from pawl.core.rules.etcd_data import old_binary_blocker
 from pawl.core.steps import (
     api_server,
     binaries,
@@ -41,7 +42,6 @@ from pawl.core.steps import (
 )
 from pawl.core.steps.control_plane_checks import SERVING, serving_blocker
 from pawl.core.steps.etcd_links import with_link_sampling
-from pawl.core.steps.etcd_member import old_binary_blocker
 from pawl.core.steps.executors import performs
 from pawl.core.steps.node_checks import is_drained
 from pawl.core.steps.reachability import wait_for_host
@@ -117,7 +117,9 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
             await static_pods.stop_pods(ctx, host, pods, has_failed=True, restart_versions=previous)
             if last_member:
                 state = await etcd_health.observe_members(ctx)
-                if reason := old_binary_blocker(host, last_member.source, state):
+                if reason := old_binary_blocker(
+                    state, last_member.target, last_member.source, is_first_start=True
+                ):
                     ctx.waiting(f"etcd on {host} is not rolled back: {reason}")
                     del old.versions["etcd"], old.flags["etcd"]
             await _write_manifests(ctx, action, old)

@@ -22,7 +22,7 @@ from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.lease_identity import belongs_to, names_of
-from pawl.core.rules import skew
+from pawl.core.rules import health, skew
 from pawl.core.steps import component
 from pawl.core.steps.executors import performs
 from pawl.core.steps.reachability import wait_for_host
@@ -57,7 +57,7 @@ async def upgrade_controller(action: UpgradeController, ctx: Context) -> str:
     )
     former_leader = await release_lease(ctx, name, host) if is_replaced else None
     await controller.install()
-    await _start(controller, action, partial(_controller_unhealthy_reason, name, host))
+    await _start(controller, action, partial(health.unready_reason, host, name))
 
     if former_leader is not None:
         await _wait_for_leader(ctx, name, host, former_leader)
@@ -105,8 +105,7 @@ async def stop_leaders(ctx: Context, host: str) -> None:
     A controller manager then misses the heartbeats of all nodes, and marks every pod as not Ready.
     A standby controller manager has no watches. A controller without a Lease counts as a leader.
     """
-    server = ctx.state.api_server(host)
-    if server is None or not server.ready:
+    if not health.works(ctx.state, host, health.API_SERVER):
         return  # Its clients cannot renew their Leases, and pawl may be unable to read them.
 
     async def stop_leader(name: str) -> None:
@@ -132,17 +131,12 @@ async def start_stopped(ctx: Context, host: str) -> None:
     async def start(name: str) -> None:
         version = ctx.state.installed(host, name).selected_version
         await component.start(ctx, host, name)
-        unhealthy_reason = partial(_controller_unhealthy_reason, name, host, version)
+        unhealthy_reason = partial(health.unready_reason, host, name, version)
         await ctx.until(unhealthy_reason, host, seconds=CONTROLLER_SECONDS, parts=HOSTS_ONLY)
 
-    unready_reason = partial(server_unready_reason, host)
+    unready_reason = partial(health.unready_reason, host, health.API_SERVER, "")
     await ctx.until(unready_reason, seconds=ctx.timeouts.apiserver_ready, parts=frozenset({"api"}))
     await gather(start, stopped)
-
-
-def server_unready_reason(host: str, state: ClusterState) -> str | None:
-    server = state.api_server(host)
-    return None if server and server.ready else f"API server {host} is not ready yet."
 
 
 async def release_lease(ctx: Context, name: str, host: str) -> str | None:
@@ -181,17 +175,6 @@ async def _wait_for_leader(ctx: Context, name: str, host: str, former_leader: st
             f"{ctx.state.installed(host, name).log_hint} on the control plane nodes, then run "
             "`pawl run`."
         )
-
-
-def _controller_unhealthy_reason(
-    name: str, host: str, version: str, state: ClusterState
-) -> str | None:
-    controller = state.controller(name, host)
-    if controller is None or controller.version is None:
-        return f"{name} on {host} does not respond yet."
-    if controller.version != version:
-        return f"{name} on {host} reports version {controller.version}, not {version}."
-    return None if controller.healthy else f"{name} on {host} is not healthy yet."
 
 
 def _proxy_unhealthy_reason(host: str, version: str, state: ClusterState) -> str | None:

@@ -13,7 +13,7 @@ from pawl.core.engine.context import Context, WaitTimeout
 from pawl.core.model.errors import Temporary, UnexpectedState, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, EtcdMember, Host
 from pawl.core.ports.observer import StatePart
-from pawl.core.rules import quorum
+from pawl.core.rules import health, quorum
 from pawl.core.rules.etcd import MAX_LAG_ENTRIES
 from pawl.core.steps.etcd_links import link_blocker
 
@@ -42,11 +42,6 @@ def lag(member: EtcdMember, state: ClusterState) -> int:
     """Return the number of the leader's Raft entries that an etcd member has not applied yet."""
     leader = state.leader
     return max(0, leader.raft_index - member.applied_index) if leader else 0
-
-
-def unhealthy_reason(host: str, state: ClusterState) -> str | None:
-    member = state.member(host)
-    return None if member and member.healthy else f"etcd member {host} is not healthy."
 
 
 def disk_mismatch(ctx: Context, host: Host | None) -> str | None:
@@ -222,7 +217,7 @@ async def wait_until_caught_up(ctx: Context, host: str, *, can_pause: bool = Tru
     def is_caught_up(state: ClusterState) -> str | None:
         member = state.member(host)
         if member is None or not member.healthy:
-            return unhealthy_reason(host, state)
+            return health.unready_reason(host, "etcd", "", state)
         behind = lag(member, state)
         return None if behind < CAUGHT_UP_LAG else f"etcd member {host} is {behind} entries behind."
 

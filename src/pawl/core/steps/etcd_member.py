@@ -16,8 +16,8 @@ from pawl.core.model.actions import DefragmentEtcd, UpgradeApiServerAndEtcd, Upg
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.version import Minor, minor_of
-from pawl.core.rules import drift
+from pawl.core.rules import health
+from pawl.core.rules.etcd_data import old_binary_blocker
 from pawl.core.steps import api_server, component, controllers, etcd_health, static_pods, v2_store
 from pawl.core.steps.control_plane_checks import SERVING, stop_conditions
 from pawl.core.steps.executors import performs
@@ -33,7 +33,7 @@ async def upgrade_etcd_member(action: UpgradeEtcdMember, ctx: Context) -> str:
     try:
         await _restart(ctx, action, with_api_server)
     except StepFailed:
-        if with_api_server and not etcd_health.unhealthy_reason(host, ctx.state):
+        if with_api_server and health.works(ctx.state, host, "etcd"):
             with suppress(StepFailed, Unreachable):
                 await api_server.start_and_rejoin(ctx, host)
         raise
@@ -64,7 +64,12 @@ async def _restart(ctx: Context, action: UpgradeEtcdMember, with_api_server: boo
     host, installed = action.host, ctx.state.installed(action.host, "etcd")
     affected = ("etcd", api_server.COMPONENT) if with_api_server else ("etcd",)
     is_only_api_server = with_api_server and len(ctx.state.api_servers) == 1
-    rollback_blocker = partial(old_binary_blocker, host, action.source)
+    rollback_blocker = partial(
+        old_binary_blocker,
+        new=action.target,
+        old=action.source or action.target,
+        is_first_start=True,
+    )
     member = component.Upgrade(
         ctx,
         action,
@@ -89,7 +94,7 @@ async def _restart(ctx: Context, action: UpgradeEtcdMember, with_api_server: boo
         await member.start()
         if is_only_api_server:
             await _start_api_server(ctx, host)
-        await member.wait_until(partial(member_unhealthy_reason, host, action.target))
+        await member.wait_until(partial(health.unready_reason, host, "etcd", action.target))
     except WaitTimeout as cause:
         async with member.rollback(cause, rollback_blocker) as version:
             if is_only_api_server:
@@ -100,7 +105,7 @@ async def _restart(ctx: Context, action: UpgradeEtcdMember, with_api_server: boo
             await member.restart_previous()
             if is_only_api_server:
                 await _start_api_server(ctx, host)
-            await member.wait_until(partial(member_unhealthy_reason, host, version))
+            await member.wait_until(partial(health.unready_reason, host, "etcd", version))
     await member.verify_checksum()
 
 
@@ -154,30 +159,3 @@ async def defragment_etcd(action: DefragmentEtcd, ctx: Context) -> str:
 def upgraded_hosts(state: ClusterState, version: str) -> tuple[str, ...]:
     """Return the hosts of the voting etcd members that run the given version."""
     return tuple(m.host for m in state.voters if m.version == version)
-
-
-def old_binary_blocker(host: str, source: str, state: ClusterState) -> str | None:
-    """Return why the previous etcd version, `source`, can no longer start with this member's data,
-    or None if a rollback to it is possible.
-
-    The cluster version comes from the other members, or from a single static pod member itself.
-    """
-    is_single = len(state.members) == 1 and state.installed(host, "etcd").pod
-    members = [m for m in state.members if is_single or m.host != host]
-    minors = [minor for m in members if (minor := minor_of(m.cluster_version or ""))]
-    if minors and source and max(minors) > Minor.parse(source):
-        return f"the cluster version is already {max(minors)}, so etcd {source} cannot start."
-    return None
-
-
-def member_unhealthy_reason(host: str, version: str, state: ClusterState) -> str | None:
-    """Return why an etcd member is not healthy at the given version, or None if it is."""
-    member = state.member(host)
-    if member is None or member.version is None:
-        return (
-            f"etcd member {host} does not respond "
-            f"yet{drift.read_error_suffix('etcd', host, state)}."
-        )
-    if member.version != version:
-        return f"etcd member {host} reports version {member.version}, not {version}."
-    return None if member.healthy else f"etcd member {host} cannot serve a linearizable read yet."

@@ -36,7 +36,8 @@ from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.plural import counted
 from pawl.core.model.version import Minor, Version
 from pawl.core.model.version_table import KUBEADM_INSTANCE_CONFIG_SINCE
-from pawl.core.rules.down_components import STARTUP_SECONDS, has_crashed_kubelet
+from pawl.core.rules.health import STARTUP_SECONDS
+from pawl.core.rules.outages import has_crashed_kubelet
 from pawl.core.steps import component, hooks, host_restart, startup, startup_failure, static_pods
 from pawl.core.steps.cordons import (
     NodeQuarantined,

@@ -33,7 +33,7 @@ from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
-from pawl.core.rules import down_components
+from pawl.core.rules import health, outages
 from pawl.core.steps import (
     api_server,
     component,
@@ -129,7 +129,7 @@ async def _stop_new_kubelets(ctx: Context, outages: Sequence[OutOfService]) -> l
 async def _return_to_service(ctx: Context, outage: OutOfService) -> None:
     if outage.component == "etcd":
         seconds = ctx.timeouts.member_healthy
-        condition = partial(etcd_health.unhealthy_reason, outage.host)
+        condition = partial(health.unready_reason, outage.host, "etcd", "")
         await ctx.until(condition, outage.host, seconds=seconds, parts=etcd_health.ETCD)
     elif outage.component == api_server.COMPONENT:
         await static_pods.wait_for_api_server_restart(ctx, outage.host)
@@ -226,7 +226,7 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
     unsafe_nodes: set[str] = set()
     first_error: StepFailed | None = None
     state = await ctx.observe_all()
-    if not any(a.ready for a in state.api_servers) and down_components.describe_crash_loop(state):
+    if not state.has_api and outages.describe_crash_loop(state):
         # The outage needs a repair, and an unfinished run prevents an upgrade that ends it.
         return (
             "The API is down, so any cordons and temporary changes to workloads remain until the "

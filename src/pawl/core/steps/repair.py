@@ -17,15 +17,14 @@ from pawl.core.model.conditions import HOLDS, Verdict, Violated
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.planning.repair import etcd_data_blocker
 from pawl.core.ports.observer import StatePart
-from pawl.core.rules import down_components as down
-from pawl.core.rules import quorum
-from pawl.core.rules.down_components import API_SERVER
+from pawl.core.rules import health, quorum
+from pawl.core.rules.etcd_data import old_binary_blocker
+from pawl.core.rules.health import API_SERVER
 from pawl.core.steps import api_server, binaries, component, etcd_health, startup_failure
 from pawl.core.steps.executors import performs
 from pawl.core.steps.reachability import wait_for_host
-from pawl.core.steps.static_pods import PARTS, unhealthy_reason
+from pawl.core.steps.static_pods import PARTS
 
 _HEALTH: frozenset[StatePart] = frozenset({"etcd", "api"})
 
@@ -34,7 +33,7 @@ _HEALTH: frozenset[StatePart] = frozenset({"etcd", "api"})
 async def repair_component(action: RepairComponent, ctx: Context) -> str:
     host, name = action.host, action.component
     await wait_for_host(ctx, host)
-    if not down.is_healthy(await ctx.observe(parts=PARTS), host, name):
+    if not health.works(await ctx.observe(parts=PARTS), host, name):
         try:
             await _repair(action, ctx)
         except WaitTimeout as cause:
@@ -45,7 +44,7 @@ async def repair_component(action: RepairComponent, ctx: Context) -> str:
     if version == action.target != action.source:
         install = HostComponent(host=host, component=name, version=version)
         await binaries.require_approved(ctx, install)
-    if name == "etcd" and down.is_healthy(ctx.state, host, name):
+    if name == "etcd" and health.works(ctx.state, host, name):
         await etcd_health.wait_until_caught_up(ctx, host)
     if name == API_SERVER:
         try:
@@ -109,21 +108,21 @@ def _startup_blocker(action: RepairComponent, state: ClusterState) -> str | None
     host, name = action.host, action.component
     if state.installed(host, name).running_version != action.target:
         return f"{name} on {host} does not run {action.target} yet."
-    if name == "etcd":
-        members = down.hosts_of(state, name)
+    if name == "etcd" and not health.has_proven_quorum(state):
+        members = health.hosts_of(state, name)
         running = [
             other
             for other in members
-            if state.installed(other, name).up and not down.is_down(state, other, name)
+            if state.installed(other, name).up and not health.assess(state, other, name).has_failed
         ]
         if len(running) < quorum.size(len(members)):
             return None  # It cannot become healthy until a later step restores the quorum.
-    return unhealthy_reason(host, (name,), state)
+    return health.unready_reason(host, name, "", state)
 
 
 async def _can_read_data(action: RepairComponent, ctx: Context) -> Verdict:
     """Check that an etcd member has its own data, in a format that the target version reads."""
-    state = await ctx.observe(*down.hosts_of(ctx.state, "etcd"), parts=etcd_health.ETCD)
+    state = await ctx.observe(*health.hosts_of(ctx.state, "etcd"), parts=etcd_health.ETCD)
     host = state.host(action.host)
     if etcd_health.disk_mismatch(ctx, host) or (host and host.etcd_data == ""):
         reason = (
@@ -131,5 +130,5 @@ async def _can_read_data(action: RepairComponent, ctx: Context) -> Verdict:
             "Raft log is unsafe. Mount its disk, then run `pawl run`."
         )
         return Violated(reason, "fail")
-    blocker = etcd_data_blocker(state, action.source, action.target)
+    blocker = old_binary_blocker(state, action.source, action.target)
     return Violated(f"{blocker} Run `pawl rollback` again.", "fail") if blocker else HOLDS

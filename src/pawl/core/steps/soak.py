@@ -12,8 +12,8 @@ from pawl.core.model.actions import (
 from pawl.core.model.actions.checkpoints import FINAL_SOAK
 from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.errors import StepFailed, Temporary
-from pawl.core.model.facts.cluster import ClusterState, Installed
-from pawl.core.rules import skew
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.rules import health
 from pawl.core.rules.drift import is_about_host
 from pawl.core.steps import etcd_health
 from pawl.core.steps.applications import (
@@ -26,9 +26,6 @@ from pawl.core.steps.pod_network import require_pod_network
 
 HASH_INTERVAL_SECONDS = 60.0
 """The interval between comparisons of the etcd members' data during a soak."""
-CONTROLLER_RECOVERY_SECONDS = 120.0
-"""For this many seconds after an API server starts, a controller restart is attributed to that
-server's downtime. The kubelet restarts the controller after 10, 20 and 40 seconds."""
 
 
 @performs(Soak)
@@ -45,10 +42,9 @@ async def soak(action: Soak, ctx: Context) -> str:
     hosts = tuple(h.name for h in ctx.state.hosts)
     # The rollback advice needs the add-on versions, which only a full observation reads.
     state = await (ctx.observe_all() if action.scope == "add-on" else ctx.observe(*hosts))
-    initial = _regressions(state, state)
-    if initial:
+    if initial := _regressions(state, state, only_lasting=True):
         raise Temporary(f"the soak cannot begin: {initial[0]}", CHECK_INTERVAL_SECONDS)
-    baseline, began, regressions = state, ctx.now(), initial
+    baseline, began, regressions = state, ctx.now(), _regressions(state, state)
     ends_at = began + action.seconds
     hashed_at = healthy_at = stable_at = began
     recovery_timeout = max(TRANSIENT_SECONDS, ctx.policy.recovery_timeout)
@@ -92,7 +88,7 @@ async def soak(action: Soak, ctx: Context) -> str:
             await ctx.observe(*hosts)
         state = ctx.exclusion().apply(ctx.state)
         regressions = _regressions(state, baseline)
-        lasting = _regressions(_without_rebooted(state, baseline), baseline)
+        lasting = _regressions(_without_rebooted(state, baseline), baseline, only_lasting=True)
         healthy_at = healthy_at if regressions else ctx.now()
         stable_at = stable_at if lasting else ctx.now()
         if ctx.now() - stable_at >= TRANSIENT_SECONDS or ctx.now() - healthy_at >= recovery_timeout:
@@ -112,14 +108,23 @@ def _progress(action: Soak, elapsed: float) -> str:
     return f"soaking: {percent} % of {action.seconds:.0f} s."
 
 
-def _regressions(state: ClusterState, baseline: ClusterState) -> list[str]:
+def _regressions(
+    state: ClusterState, baseline: ClusterState, *, only_lasting: bool = False
+) -> list[str]:
     """Return the cluster health problems that have appeared since the earlier observation
-    `baseline`, including data sources that cannot be read."""
+    `baseline`, including data sources that cannot be read. `only_lasting` omits those that are
+    expected to end by themselves."""
     problems = [
         f"etcd alarm {a} is active." for a in sorted({a for m in state.members for a in m.alarms})
     ]
-    problems += [f"etcd member {m.name} is not healthy." for m in state.members if not m.healthy]
-    problems += [f"API server {a.host} is not ready." for a in state.api_servers if not a.ready]
+    for each in health.problems(state):
+        if each.is_reliable:
+            continue  # Its further restarts are counted below.
+        is_recovering = each.works or _follows_restart(
+            state, each.host, each.component, state.taken_at
+        )
+        if not (only_lasting and is_recovering):
+            problems.append(f"{each}.")
     problems += [
         f"the load balancer does not send traffic to {b.host or b.name}."
         for b in state.balancer
@@ -138,13 +143,21 @@ def _regressions(state: ClusterState, baseline: ClusterState) -> list[str]:
             # A mirror pod can report the restarts during a machine's boot late.
             is_comparable = old.state and host.reachable if host.ssh else old.state == "up"
             crashed = is_comparable and installed.restarts > old.restarts
-            if crashed and not _restarted_by_api_outage(host.name, installed, state):
+            if crashed and not _follows_restart(
+                state, host.name, installed.component, installed.since
+            ):
                 problems.append(f"{installed.component} on {host.name} has crashed and restarted.")
     known = {u.source for u in baseline.unread}
     problems += [
         f"{u.source} could not be read ({u.why})." for u in state.unread if u.source not in known
     ]
     return problems
+
+
+def _follows_restart(state: ClusterState, host: str, component: str, at: float) -> bool:
+    """Return whether a controller's exit at the time `at` is the result of an earlier step. The
+    other components were healthy when their steps ended, and must stay so."""
+    return component in CONTROLLERS and health.follows_restart(state, host, component, at)
 
 
 def _without_rebooted(state: ClusterState, baseline: ClusterState) -> ClusterState:
@@ -164,31 +177,9 @@ def _without_rebooted(state: ClusterState, baseline: ClusterState) -> ClusterSta
         state,
         members=tuple(m for m in state.members if m.host not in rebooted),
         api_servers=tuple(a for a in state.api_servers if a.host not in rebooted),
+        controllers=tuple(c for c in state.controllers if c.host not in rebooted),
         balancer=tuple(b for b in state.balancer if b.host not in rebooted),
         nodes=tuple(n for n in state.nodes if n.host not in rebooted),
         hosts=tuple(h for h in state.hosts if h.name not in rebooted),
         unread=tuple(u for u in state.unread if not any(is_about_host(u, h) for h in rebooted)),
-    )
-
-
-def _restarted_by_api_outage(host: str, installed: Installed, state: ClusterState) -> bool:
-    """Return whether a controller exited because its only API server was unavailable.
-
-    A controller that uses the local or only API server loses its Lease during that server's
-    restart, and keeps exiting until the server is back.
-    """
-    facts = state.host(host)
-    if installed.component not in CONTROLLERS or (facts and not facts.ssh):
-        return False
-    if len(state.voters) == 2:  # With two members, all API servers are down while either restarts.
-        members = (state.installed(m.host, "etcd").since for m in state.voters)
-        if installed.since < max(members) + CONTROLLER_RECOVERY_SECONDS:
-            return True
-    if len(state.api_servers) == 1:
-        host = state.api_servers[0].host
-    elif not skew.uses_local_api_server(host, installed.component, state):
-        return False
-    return (
-        installed.since
-        < state.installed(host, "kube-apiserver").since + CONTROLLER_RECOVERY_SECONDS
     )

@@ -9,7 +9,7 @@ from pawl.core.engine.concurrent import with_background_task
 from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
 from pawl.core.formats.log_excerpt import relevant_lines
 from pawl.core.model.errors import NEXT_ACTION, StepFailed, Unreachable
-from pawl.core.rules.down_components import CRASHES
+from pawl.core.rules.health import CRASHES
 
 FIRST_CHECK_SECONDS = 5.0
 """The seconds to wait before the first check for a crash loop. A healthy static pod starts within

@@ -18,7 +18,8 @@ from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plural import abbreviate
 from pawl.core.ports.observer import StatePart
-from pawl.core.rules.down_components import CRASHES
+from pawl.core.rules import health
+from pawl.core.rules.health import CRASHES
 from pawl.core.steps import api_server, controllers, etcd_health, startup_failure
 from pawl.core.steps.component import (
     HOST_POLL_SECONDS,
@@ -240,14 +241,8 @@ def _pending_restart_reason(host: str, name: str, state: ClusterState) -> str | 
 def unhealthy_reason(host: str, pods: Collection[str], state: ClusterState) -> str | None:
     """Return why one of these static pods is unhealthy, or None if all are healthy."""
     for name in pods:
-        if name == "etcd":
-            if reason := etcd_health.unhealthy_reason(host, state):
-                return reason
-        elif name == api_server.COMPONENT:
-            if reason := controllers.server_unready_reason(host, state):
-                return reason
-        elif not ((controller := state.controller(name, host)) and controller.healthy):
-            return f"{name} on {host} is not healthy yet."
+        if reason := health.unready_reason(host, name, "", state):
+            return reason
     return None
 
 

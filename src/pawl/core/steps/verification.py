@@ -29,7 +29,7 @@ from pawl.core.model.version import Version
 from pawl.core.planning.omissions import describe_omissions
 from pawl.core.planning.planner import remaining_steps
 from pawl.core.planning.rollback.target import RollbackRequest
-from pawl.core.rules import invariants, skew
+from pawl.core.rules import health, invariants, skew
 from pawl.core.rules.excluded_workers import Exclusion, workers_of
 from pawl.core.rules.pool_sizes import missing_machines_blocker, shrunken_pools
 from pawl.core.steps import binaries, cleanup, cordons, etcd_health
@@ -103,14 +103,18 @@ async def _require_controllers(ctx: Context) -> None:
     async def blocker() -> str | None:
         ctx.safe_point()
         state = await ctx.observe(*(c.host for c in ctx.state.controllers))
-        down = [f"{c.component} on {c.host}" for c in state.controllers if not c.healthy]
-        return f"{abbreviate(down)} is not healthy." if down else None
+        return _controller_blocker(state)
 
     is_changed = any(step.phase == "control-plane" for step in ctx.plan.steps)
-    if not is_changed or all(controller.healthy for controller in ctx.state.controllers):
+    if not (is_changed and _controller_blocker(ctx.state)):
         return
     if reason := await ctx.poll(blocker, ctx.policy.recovery_timeout, CHECK_INTERVAL_SECONDS):
         raise StepFailed(f"{reason} {ctx.rollback_advice()}")
+
+
+def _controller_blocker(state: ClusterState) -> str | None:
+    found = (health.assess(state, c.host, c.component) for c in state.controllers)
+    return next((f"{each}." for each in found if not each.works), None)
 
 
 def _late_nodes_note(ctx: Context) -> str:

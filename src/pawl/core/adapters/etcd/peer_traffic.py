@@ -1,7 +1,7 @@
 """Determine from an etcd member's traffic counters which peers it can reach.
 
-`etcd_network_active_peers` is not suitable. With etcd 3.5 and 3.6, it stays at 1 for minutes while
-packets are dropped, and it can stay at 0 after a link has recovered (etcd-io/etcd#14523).
+`etcd_network_active_peers` cannot test a link. With etcd 3.5 and 3.6, it stays at 1 for minutes
+while packets are dropped, and it can stay at 0 after a link has recovered (etcd-io/etcd#14523).
 
 Followers exchange only link heartbeats, which every member sends to every peer at the same rate
 (server/etcdserver/api/rafthttp/stream.go). etcd counts sent heartbeats by peer, but all received
@@ -21,10 +21,19 @@ BACKGROUND_SECONDS = 1.0
 TOLERANCE = 0.25
 """The share of one peer's heartbeats that may be missing. It is small because a broken link must
 not be hidden by a fourth heartbeat from an etcd 3.5 peer, which etcd 3.6 counts as 30% larger."""
+_ACTIVE = re.compile(r'(?m)^etcd_network_active_peers\{Local="\w+",Remote="(\w+)"\} [1-9]')
 _COUNTER = re.compile(
     r'(?m)^etcd_network_peer_(?:sent|received)_bytes_total\{(To|From)="(\w+)"\} '
     r"(\d{1,20}(?:\.\d+)?(?:e\+\d\d)?)$"
 )
+
+
+def active_peers(metrics: str) -> frozenset[str]:
+    """Return the hexadecimal IDs of the peers to which a member reports a connection.
+
+    This is immediate, and shows that a peer's process has exited. It does not prove a working link.
+    """
+    return frozenset(_ACTIVE.findall(metrics))
 
 
 def connected_peers(before: str, after: str, peer_count: int) -> frozenset[str]:

@@ -9,6 +9,8 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from pawl.core.adapters.deadlines import root_cause
 from pawl.core.adapters.etcd.gateway import (
     EtcdUserRequired,
@@ -21,6 +23,7 @@ from pawl.core.adapters.etcd.gateway import (
     hex_id,
 )
 from pawl.core.adapters.etcd.members import client_url, hosts_of
+from pawl.core.adapters.etcd.peer_traffic import active_peers
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import Certificate, EtcdMember, Unread
 from pawl.core.model.settings.machines import HostConfig
@@ -59,9 +62,12 @@ class EtcdReader:
                 *unread,
                 Unread(source="etcd member list", why=unread[0].why, cause="connection"),
             )
+        silent_peers = await self._silent_peers(
+            [a for a in results if a.cluster_id in (0, cluster_id)]
+        )
         if listing is None:
             why = "no endpoint served a linearizable read; etcd may have lost quorum"
-            found = tuple(_unlisted_member(result) for result in results)
+            found = tuple(_unlisted_member(result, silent_peers) for result in results)
             return (), (*unread, Unread(source="etcd member list", why=why, endpoints=found))
         alarms: dict[int, set[str]] = {}
         for response in results:
@@ -87,7 +93,10 @@ class EtcdReader:
             if host:
                 listed_hosts.add(host.name)
             raised = sorted(alarms.get(entry.id, ()))
-            members.append(_member(entry, host, endpoint_result, raised, cluster_id))
+            member = _member(entry, host, endpoint_result, raised, cluster_id)
+            if silent_peers is not None and member.version is None:
+                member = replace(member, is_connected=member.member_id in silent_peers)
+            members.append(member)
         for host, url in endpoints:
             if host.name not in listed_hosts:
                 unread.append(
@@ -102,6 +111,25 @@ class EtcdReader:
     async def certificate(self, member: EtcdMember) -> Certificate | None:
         """Return the certificate that a member presents, or None if it does not respond."""
         return await self._gateway.certificate(member.client_url)
+
+    async def _silent_peers(self, results: Sequence[_EndpointResult]) -> frozenset[str] | None:
+        """Return the IDs of the members that do not respond to pawl, but have a connection to one
+        that does. Return None if that is unknown, or if no endpoint is closed."""
+        ids = {a.url: hex_id(a.status.header.member_id) for a in results if a.status}
+        if not (ids and any(result.is_closed for result in results)):
+            return None
+        peers: set[str] = set()
+        for metrics in await asyncio.gather(
+            *map(self._gateway.metrics, ids), return_exceptions=True
+        ):
+            if isinstance(metrics, PawlError):
+                return None
+            if isinstance(metrics, BaseException):
+                raise metrics
+            if "etcd_server_has_leader" not in metrics:
+                return None  # Something else has answered, so a missing peer proves nothing.
+            peers |= active_peers(metrics)
+        return frozenset(peers.difference(ids.values()))
 
     async def _read_endpoint(self, host: HostConfig, url: str) -> _EndpointResult:
         status, versions, read, listing, alarms = await asyncio.gather(
@@ -165,7 +193,7 @@ class _EndpointResult:
         return self.status.header.cluster_id if self.status else 0
 
 
-def _unlisted_member(result: _EndpointResult) -> EtcdMember:
+def _unlisted_member(result: _EndpointResult, silent_peers: frozenset[str] | None) -> EtcdMember:
     return EtcdMember(
         name=result.host.name,
         host=result.host.name,
@@ -176,6 +204,8 @@ def _unlisted_member(result: _EndpointResult) -> EtcdMember:
         cluster_version=(result.versions.cluster or None) if result.versions else None,
         healthy=result.healthy,
         endpoint="closed" if result.is_closed else "",
+        # Without the member list, a connected peer could be any of the members that do not respond.
+        is_connected=False if silent_peers == frozenset() and not result.status else None,
     )
 
 

@@ -57,8 +57,9 @@ class EtcdMember(Fact, frozen=True, kw_only=True):
     `member_id` and `cluster_id` are lowercase hexadecimal, as etcdctl prints them. `healthy` means
     that the endpoint served a linearizable read, which requires quorum. `storage_version` is empty
     before 3.6. `version` is None for a member that is listed but unreachable. `endpoint` is
-    "closed" if its machine refuses the connection, and "foreign" if another member or another
-    cluster responds at its address.
+    "closed" if pawl's connection is refused, and "foreign" if another member or another cluster
+    responds at its address. While an endpoint is closed, `is_connected` shows whether the members
+    that respond have a connection to one that does not; None means that this is unknown.
     """
 
     name: str
@@ -75,6 +76,7 @@ class EtcdMember(Fact, frozen=True, kw_only=True):
     leader: bool = False
     healthy: bool = False
     endpoint: Literal["", "closed", "foreign"] = ""
+    is_connected: bool | None = None
     term: int = 0
     raft_index: int = 0
     applied_index: int = 0
@@ -466,6 +468,11 @@ class ClusterState(Fact, frozen=True, kw_only=True):
     @property
     def complete(self) -> bool:
         return not self.unread
+
+    @property
+    def has_api(self) -> bool:
+        """Return whether any API server is ready."""
+        return any(server.ready for server in self.api_servers)
 
     @property
     def kubeadm_version(self) -> str:

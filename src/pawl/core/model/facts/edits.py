@@ -68,7 +68,8 @@ def installed(state: ClusterState, name: str, component: str, /, **changes: obje
 def started(state: ClusterState, name: str, component: str, version: str) -> ClusterState:
     """Mark the component as running on the host at this version."""
     versions = {"selected_version": version, "running_version": version}
-    return installed(state, name, component, **versions, state="up", stopped_by_pawl=False)
+    process = {"state": "up", "restarts": 0, "stopped_by_pawl": False}
+    return installed(state, name, component, **versions, **process)
 
 
 def stopped(state: ClusterState, name: str, component: str) -> ClusterState:

@@ -11,8 +11,7 @@ from pawl.core.model.plan import Target
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Version
 from pawl.core.planning.repair import can_repair
-from pawl.core.rules import down_components as down
-from pawl.core.rules import quorum
+from pawl.core.rules import health, outages, quorum
 from pawl.core.rules.excluded_workers import Exclusion
 
 
@@ -37,7 +36,7 @@ def instructions(state: ClusterState, target: Target) -> Iterator[str]:
             "pawl.yaml with `{kind: health}`, and remove the load balancer from `hosts`. pawl then "
             "restarts the API servers without draining them, so some requests can fail."
         )
-    stalled = [host.name for host in state.hosts if down.lacks_kubelet(state, host.name)]
+    stalled = [host.name for host in state.hosts if outages.lacks_kubelet(state, host.name)]
     if stalled:
         kubelet = state.installed(stalled[0], "kubelet")
         yield (
@@ -45,8 +44,10 @@ def instructions(state: ClusterState, target: Target) -> Iterator[str]:
             f"Check {kubelet.log_hint}. If kubelet {kubelet.selected_version} is the cause, "
             "install the previous version manually. Start the kubelet, and repeat this command."
         )
-    for name in down.COMPONENTS:
-        if broken := [host for host in down.failed_hosts(state, name) if host not in stalled]:
+    reachable = {host.name for host in state.hosts if host.reachable}
+    for name in health.COMPONENTS:
+        failed = outages.failed_hosts(state, name)
+        if broken := [host for host in failed if host in reachable and host not in stalled]:
             it = state.installed(broken[0], name)
             option = "--etcd VERSION" if name == "etcd" else "--to VERSION"
             yield (
@@ -56,9 +57,11 @@ def instructions(state: ClusterState, target: Target) -> Iterator[str]:
                 f"works, run `pawl rollback {option}`."
             )
     for group in (g for g in state.groups if g.role != "worker"):
-        name = "etcd" if group.role == "etcd" else down.API_SERVER
-        unhealthy = (m.name for m in group.active if not down.is_healthy(state, m.name, name))
-        if broken := [host for host in unhealthy if not down.lacks_dependency(state, host, name)]:
+        name = "etcd" if group.role == "etcd" else health.API_SERVER
+        unhealthy = (m.name for m in group.active if not health.works(state, m.name, name))
+        if broken := [
+            host for host in unhealthy if not outages.lacks_dependency(state, host, name)
+        ]:
             version = (target.etcd if name == "etcd" else target.kubernetes) or "a working release"
             yield (
                 f"{name} does not respond on {abbreviate(broken)}, and pawl has no SSH access "
@@ -70,7 +73,7 @@ def instructions(state: ClusterState, target: Target) -> Iterator[str]:
 
 def _lost_host(host: Host, state: ClusterState) -> str:
     name = host.name
-    if any(down.is_healthy(state, name, component) for component in ("etcd", down.API_SERVER)):
+    if any(health.works(state, name, component) for component in ("etcd", health.API_SERVER)):
         return f"{name} is running, but is unreachable over SSH. Restore SSH access to it."
     member, node = state.member(name), state.node_on(name)
     steps = ["Power it off permanently, because it must not return with the new version."]

@@ -80,7 +80,7 @@ def before_unrecorded_upgrade(history: Sequence[UpgradeRecord], state: ClusterSt
         return changes[0].installed if known and min(servers) > max(known) else ""
     if min(servers) < newest or upgraded > newest.minor_line:
         return str(min(servers))
-    if not any(server.ready for server in state.api_servers):
+    if not state.has_api:
         # The records are unreadable, but an upgrade leaves the previous release on the hosts.
         for version in map(Version.parse, _staged_releases("kube-apiserver", state)):
             if version < newest and version.minor_line == newest.minor_line:

@@ -37,7 +37,7 @@ from pawl.core.planning.rollback.releases import (
     resolve_release,
 )
 from pawl.core.rules import etcd
-from pawl.core.rules.down_components import with_unlisted_members
+from pawl.core.rules.health import with_unlisted_members
 from pawl.core.rules.rollback_limits import api_server_versions
 
 

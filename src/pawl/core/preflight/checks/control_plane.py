@@ -15,7 +15,7 @@ from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.model.version import Version, minor_of
 from pawl.core.model.version_table import EMULATION_FLOOR
 from pawl.core.preflight.checks.facts import Facts, check
-from pawl.core.rules import interrupted, skew
+from pawl.core.rules import health, interrupted, skew
 from pawl.core.rules.versions import running
 
 
@@ -35,6 +35,7 @@ def servers_ready(facts: Facts) -> Iterator[Finding]:
     """
     blocks = _etcd_goes_first(facts) or not facts.touches_control_plane
     for a in facts.state.api_servers:
+        found = health.assess(facts.state, a.host, health.API_SERVER)
         if interrupted.is_server_interrupted(a, facts.state):
             yield finding(
                 Code.COMPONENT_INTERRUPTED,
@@ -45,12 +46,11 @@ def servers_ready(facts: Facts) -> Iterator[Finding]:
                 interrupted.END_FIRST if blocks else interrupted.RESUMED_BY_PLAN,
                 warn=not blocks,
             )
-        elif not a.ready or a.version is None:
-            failing = ", ".join(c.name for c in a.checks if not c.ok)
+        elif not found.is_reliable or a.version is None:
             yield finding(
                 Code.API_SERVER_NOT_READY,
                 Subject("API server", a.host),
-                f"is not ready{f' ({failing})' if failing else ''}.",
+                "does not report its version." if found.is_reliable else f"{found.evidence}.",
                 f"Check {facts.state.installed(a.host, 'kube-apiserver').log_hint} on {a.host}, "
                 "and repair the API server before upgrading.",
             )
@@ -259,6 +259,7 @@ def controllers(facts: Facts) -> Iterator[Finding]:
     for c in facts.state.controllers:
         subject = Subject(c.component, host=c.host)
         installed = facts.state.installed(c.host, c.component)
+        found = health.assess(facts.state, c.host, c.component)
         if interrupted.is_controller_interrupted(c, facts.state):
             yield finding(
                 Code.COMPONENT_INTERRUPTED,
@@ -267,14 +268,17 @@ def controllers(facts: Facts) -> Iterator[Finding]:
                 interrupted.RESUMED_BY_PLAN,
                 warn=True,
             )
-        elif c.healthy and installed.pod and not installed.selected_version:
+        elif found.works and installed.pod and not installed.selected_version:
             continue  # H018 reports why the version is unknown.
-        elif not c.healthy or c.version is None:
+        elif found.status != "healthy" or c.version is None:
             yield finding(
                 Code.CONTROLLER_UNHEALTHY,
                 subject,
-                "is not healthy." if not c.healthy else "does not report its version.",
+                "does not report its version."
+                if found.status == "healthy"
+                else f"{found.evidence}.",
                 f"Check {installed.log_hint} on {c.host}.",
+                warn=found.is_reliable and c.version is not None,
             )
 
 

@@ -16,7 +16,7 @@ from pawl.core.model.version import Version, minor_of
 from pawl.core.preflight.checks.facts import Facts, check
 from pawl.core.release_data.etcd_rules import RemovedEtcdFlag
 from pawl.core.release_data.known_problems import fixed_release, known_problems
-from pawl.core.rules import etcd, interrupted, quorum
+from pawl.core.rules import etcd, health, interrupted, quorum
 from pawl.core.rules.etcd import MAX_LAG_ENTRIES
 
 MAX_QUOTA_RATIO = 0.8
@@ -38,6 +38,7 @@ def members_up(facts: Facts) -> Iterator[Finding]:
     for m in facts.state.members:
         if m.learner:
             continue
+        found = health.assess(facts.state, m.host, "etcd")
         if interrupted.is_member_interrupted(m, facts.state, facts.target):
             yield finding(
                 Code.ETCD_INTERRUPTED,
@@ -45,22 +46,18 @@ def members_up(facts: Facts) -> Iterator[Finding]:
                 "was left stopped by an interrupted upgrade step.",
                 interrupted.RESUMED_BY_PLAN,
             )
-        elif not m.healthy and m.version is None and facts.state.installed(m.host, "etcd").up:
-            yield finding(
-                Code.ETCD_MEMBER_DOWN,
-                _subject(m),
-                "is running, but does not respond to a linearizable read.",
-                f"Check the route to {m.client_url} (see `ssh.forward`), and "
-                f"{facts.state.installed(m.host, 'etcd').log_hint} on {m.host}.",
-            )
-        elif not m.healthy:
-            yield finding(
-                Code.ETCD_MEMBER_DOWN,
-                _subject(m),
-                "does not respond to a linearizable read.",
-                f"Check {facts.state.installed(m.host, 'etcd').log_hint} on {m.host}, and repair "
-                "the member before upgrading.",
-            )
+        elif not found.is_reliable:
+            it = facts.state.installed(m.host, "etcd")
+            remedy = f"Check {it.log_hint} on {m.host}, and repair the member before upgrading."
+            if found.status == "unknown" and m.version is None and it.up:
+                remedy = (
+                    f"etcd is running, so check the route to {m.client_url} (see `ssh.forward`), "
+                    f"and {it.log_hint} on {m.host}."
+                )
+            yield finding(Code.ETCD_MEMBER_DOWN, _subject(m), f"{found.evidence}.", remedy)
+        elif not m.healthy:  # A second member is listed on this host.
+            message = "does not respond."
+            yield finding(Code.ETCD_MEMBER_DOWN, _subject(m), message, "Remove the stale member.")
         elif m.version is None:
             yield finding(
                 Code.ETCD_VERSION_UNKNOWN,

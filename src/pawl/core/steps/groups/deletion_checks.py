@@ -11,6 +11,7 @@ from pawl.core.model.actions import RepairMachine, ReplaceMachine
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated, violated_if
 from pawl.core.model.facts.cluster import PRESSURE
 from pawl.core.model.findings import Code
+from pawl.core.rules import health
 from pawl.core.rules.deletions import runs_no_etcd, unknown_etcd_location
 from pawl.core.steps import control_plane_checks, node_checks
 from pawl.core.steps.groups.control import GroupControl, observe_cluster
@@ -83,7 +84,7 @@ async def _has_successor(ctx: Context, control: GroupControl) -> Verdict:
 async def _keeps_api(ctx: Context, action: ReplaceMachine, control: GroupControl) -> Verdict:
     """Check that the other API servers serve. One is enough if this one is already down."""
     host = action.host
-    verdict = await control_plane_checks.can_stop(ctx, host, [control_plane_checks.API_SERVER])
+    verdict = await control_plane_checks.can_stop(ctx, host, [health.API_SERVER])
     state, record = ctx.state, control.record
     others = [a.host for a in state.api_servers if a.host != host]
     if (others or record.surge or record.discarding) and not any(map(state.is_serving, others)):

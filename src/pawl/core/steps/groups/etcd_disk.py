@@ -13,7 +13,7 @@ from pawl.core.engine import gate
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import Refused, StepFailed, Unreachable
 from pawl.core.model.facts.groups import Machine
-from pawl.core.rules.down_components import with_unlisted_members
+from pawl.core.rules.health import with_unlisted_members
 from pawl.core.steps.groups.control import GroupControl
 
 
@@ -64,7 +64,8 @@ class DiskCheck:
                 f"{name} {mismatch}. {'pawl stopped it' if is_stopped else 'Stop it now'}, because "
                 "a member without its Raft log can lose acknowledged writes."
             )
-        if (member and member.healthy) or (endpoint != "closed" and data != ""):
+        has_joined = member is not None and (member.healthy or member.is_connected)
+        if has_joined or (endpoint != "closed" and data != ""):
             return None
         # A boot script may still be mounting the disk or pulling the image.
         seconds = ctx.now() - self._booted_at.setdefault(new.id, ctx.now())

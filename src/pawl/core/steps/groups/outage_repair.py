@@ -19,8 +19,8 @@ from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine, Replacement
 from pawl.core.model.plural import abbreviate
-from pawl.core.planning.repair import etcd_data_blocker
-from pawl.core.rules import down_components as down
+from pawl.core.rules import health, outages
+from pawl.core.rules.etcd_data import old_binary_blocker
 from pawl.core.steps import api_server
 from pawl.core.steps.executors import performs
 from pawl.core.steps.groups import etcd_disk, ownership, retirement, successor, template
@@ -77,7 +77,7 @@ async def repair_machine(action: RepairMachine, ctx: Context) -> str:
 
 
 def _api_blocker(state: ClusterState) -> str | None:
-    return None if any(a.ready for a in state.api_servers) else "no API server is ready."
+    return None if state.has_api else "no API server is ready."
 
 
 def _successors(action: RepairMachine, group: Group) -> list[Machine]:
@@ -118,15 +118,15 @@ async def _can_delete(ctx: Context, action: RepairMachine, control: GroupControl
     """Check that the machine and the API are still down, and that no etcd data is at risk."""
     if _has_successor(action, await control.describe()):
         return Violated(f"group {action.group} has just launched a machine.")
-    state = down.with_unlisted_members(await ctx.observe())
-    is_down = down.is_api_down(state) and down.is_machine_down(state, action.host)
+    state = health.with_unlisted_members(await ctx.observe())
+    is_down = outages.is_api_down(state) and outages.is_machine_down(state, action.host)
     # A machine that an earlier attempt has shut down no longer refuses connections.
     is_silent = not machines.running_version(state, action.role, action.host)
     if not (is_down or (ctx.has_reached(_RETIRING) and is_silent and _api_blocker(state))):
         return Unknown(f"{action.host} and the API are no longer confirmed to be down.")
     if action.role != "etcd":
         return await has_no_member(ctx, action)
-    blocker = etcd_data_blocker(state, action.source, action.target)
+    blocker = old_binary_blocker(state, action.source, action.target)
     return Violated(f"{blocker} Run `pawl rollback` again.", "fail") if blocker else HOLDS
 
 
@@ -141,7 +141,7 @@ async def _wait_for_successor(
     remedy = f"Fix the template of group {action.group}, and repeat the rollback."
     while True:
         ctx.safe_point()
-        state = down.with_unlisted_members(await ctx.observe())
+        state = health.with_unlisted_members(await ctx.observe())
         group = state.group(action.group)
         successors = _successors(action, group) if group else []
         if group and group.is_template_unknown:  # No machine counts as outdated then.
@@ -152,7 +152,7 @@ async def _wait_for_successor(
             version = machines.running_version(state, action.role, new.name)
             if version and not machines.is_release(version, action.target):
                 raise StepFailed(f"{new.name} runs {version}, not {action.target}. {remedy}")
-            if not is_last or down.is_healthy(state, new.name, machines.COMPONENTS[action.role]):
+            if not is_last or health.works(state, new.name, machines.COMPONENTS[action.role]):
                 return new
             if action.role != "etcd" and new.address and not ctx.ports.config.api.direct:
                 await _send_traffic(ctx, new)

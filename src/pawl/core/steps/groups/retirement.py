@@ -20,7 +20,7 @@ from pawl.core.model.facts.groups import Replacement
 from pawl.core.model.plural import counted
 from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.watch import WatchedVolume, WatchEvent
-from pawl.core.rules import down_components
+from pawl.core.rules import outages
 from pawl.core.steps import api_server, etcd_health, nodes
 from pawl.core.steps.controllers import release_lease
 from pawl.core.steps.cordons import uncordon
@@ -67,7 +67,7 @@ async def drain_node(ctx: Context, action: ReplaceMachine, *, has_served: bool =
 
 async def leave_service(ctx: Context, action: ReplaceMachine) -> None:
     """Move the machine's API traffic or etcd leadership elsewhere."""
-    if ctx.plan.is_repair and down_components.is_machine_down(await ctx.observe(), action.host):
+    if ctx.plan.is_repair and outages.is_machine_down(await ctx.observe(), action.host):
         return
     if action.role == "etcd":
         members = (await etcd_health.observe_members(ctx)).voters
@@ -187,7 +187,7 @@ def _shutdown_blocker(
     machine = group.machine(record.machine.id)
     if machine and (action.on_control_plane or not machine.terminating):
         return f"machine {machine.name} has not terminated yet."
-    if action.role == "control-plane" and not any(a.ready for a in state.api_servers):
+    if action.role == "control-plane" and not state.has_api:
         return "no API server is ready."
     return None
 

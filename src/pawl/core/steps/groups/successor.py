@@ -18,7 +18,7 @@ from pawl.core.model.facts.groups import GroupRole, Machine, Replacement
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.text import single_line
 from pawl.core.model.version import release_prefix
-from pawl.core.rules import skew
+from pawl.core.rules import health, skew
 from pawl.core.steps import api_server, etcd_health
 from pawl.core.steps.cordons import set_scale_down, uncordon
 from pawl.core.steps.daemonsets import require_same_daemonsets, wait_for_daemonsets
@@ -45,20 +45,19 @@ def has_mixed_api_servers(state: ClusterState) -> bool:
 def unhealthy_reason(role: GroupRole, host: str, state: ClusterState) -> str | None:
     """Return why a machine cannot serve in its role, or None if it can."""
     if role == "etcd":
-        return etcd_health.unhealthy_reason(host, state)
+        return health.unready_reason(host, "etcd", "", state)
     node = state.node_on(host)
     if role == "control-plane":
         version = machines.running_version(state, role, host)
         if reason := api_server.unready_reason(host, version, "", state):
             return reason
         for name in sorted({c.component for c in state.controllers}):
-            if not ((controller := state.controller(name, host)) and controller.healthy):
-                return f"{name} on {host} is not healthy."
+            if reason := health.unready_reason(host, name, "", state):
+                return reason
             # This may be temporary, because the mirror pods of a reused node name linger.
-            if name in CONTROL_PLANE and release_prefix(
-                controller.version or version
-            ) != release_prefix(version):
-                return f"{name} on {host} runs {controller.version}, not {version}."
+            running = (c.version if (c := state.controller(name, host)) else None) or version
+            if name in CONTROL_PLANE and release_prefix(running) != release_prefix(version):
+                return f"{name} on {host} runs {running}, not {version}."
         if not any(state.node_on(a.host) for a in state.api_servers):
             return None
         if node and has_mixed_api_servers(state):

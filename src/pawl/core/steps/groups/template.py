@@ -18,7 +18,7 @@ from pawl.core.model.plan import Step
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.redaction import seal_command
 from pawl.core.model.version import Minor
-from pawl.core.rules import down_components, skew
+from pawl.core.rules import outages, skew
 from pawl.core.steps.groups.control import GroupControl
 
 
@@ -131,7 +131,7 @@ async def _can_publish(ctx: Context, action: PublishTemplate, control: GroupCont
     """Check that the group is this cluster's, and that new machines satisfy the skew policy."""
     await control.describe()
     state, minor = await ctx.observe(), Minor.parse(action.target)
-    if not ctx.fence.holds_lease and not down_components.is_api_down(state):
+    if not ctx.fence.holds_lease and not outages.is_api_down(state):
         return Unknown("pawl does not hold the Lease, and the API is not confirmed to be down.")
     span = skew.api_range(state)
     if action.role == "control-plane" and span and span[0] > minor and not ctx.plan.is_repair:

@@ -10,23 +10,18 @@ from pawl.core.model.events import AnyEvent, BaselineChanged, StateObserved, of_
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.outages import API, EarlierHealth, Recovery
 from pawl.core.ports.watch import CONTROLLER_KINDS
+from pawl.core.rules import health
 from pawl.core.verify.availability.applications import Availability
 
 
 def component_health(state: ClusterState) -> dict[str, bool]:
     """Return whether the API, each control plane component and each node works, by subject."""
-    health = {}
-    if state.api_servers:
-        health[API] = any(server.ready for server in state.api_servers)
-    for server in state.api_servers:
-        health[f"kube-apiserver on {server.host}"] = server.ready
-    for member in state.members:
-        health[f"etcd on {member.host}"] = member.healthy
-    for controller in state.controllers:
-        health[f"{controller.component} on {controller.host}"] = controller.healthy
+    works = {API: state.has_api} if state.api_servers else {}
+    for each in health.control_plane(state):
+        works[f"{each.component} on {each.host}"] = each.is_reliable
     for node in state.nodes:
-        health[f"kubelet on {node.host or node.name}"] = node.ready
-    return health
+        works[f"kubelet on {node.host or node.name}"] = node.ready
+    return works
 
 
 class UpgradeBaseline:

@@ -160,8 +160,10 @@ def _restarts(found: list[Container], placed: float) -> int:
     """Return the number of container restarts since the pod's manifest was installed.
 
     The kubelet's attempt counter continues from an earlier, identical manifest, so those earlier
-    attempts are subtracted.
+    attempts are subtracted. The kubelet keeps the last container that has crashed.
     """
+    if [c.state for c in found] == [RUNNING]:
+        return 0
     since = [c.metadata.attempt for c in found if c.since >= placed]
     before = [c.metadata.attempt + 1 for c in found if c.since < placed]
     return max(since) - min([*since, max(before, default=0)]) if since else 0
