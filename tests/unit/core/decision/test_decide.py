@@ -172,7 +172,7 @@ def test_api_server_waits_for_etcd_and_etcd_for_api_servers() -> None:
     servers = tuple(replace(a, ready=a.host != "cp-1") for a in state.api_servers)
     decision = next_decision(events, replace(state, api_servers=servers))
     assert isinstance(decision, Wait)
-    assert "cp-1 is not serving" in decision.why
+    assert "cp-1 is not ready" in decision.why
 
 
 def test_node_that_stays_not_ready_stops_the_rolling_upgrade() -> None:

@@ -108,7 +108,8 @@ def test_stopped_member_may_be_upgraded_even_if_another_failed() -> None:
     state = cluster()
     down = tuple(replace(m, healthy=m.host == "etcd-3") for m in state.members)
     state = replace(state, members=down)
-    assert quorum.stop_blocker(state, "etcd-1") is None
+    assert "the quorum may depend on it" in quorum.stop_blocker(state, "etcd-1")
+    assert quorum.stop_blocker(edits.stopped(state, "etcd-1", "etcd"), "etcd-1") is None
     assert "only 0 of 3" in quorum.stop_blocker(state, "etcd-3")
 
 
