@@ -44,9 +44,9 @@ from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.ports.lock import check_free
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.rules import etcd
-from pawl.core.rules.outages import has_outage
-from pawl.core.rules.health import with_unlisted_members
 from pawl.core.rules.excluded_workers import workers_of
+from pawl.core.rules.health import with_unlisted_members
+from pawl.core.rules.outages import has_outage
 from pawl.core.rules.rollback_limits import api_server_versions, downgrade_blocker
 from pawl.core.rules.versions import version_of
 

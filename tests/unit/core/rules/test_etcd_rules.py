@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from pawl.core.model.facts import edits
 from pawl.core.model.version import Minor, Version
 from pawl.core.rules import etcd, quorum
 from support.cluster_states import cluster
