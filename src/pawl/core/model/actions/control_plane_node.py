@@ -35,20 +35,6 @@ class UpgradeControlPlaneNode(
     host: Name
     changes: tuple[FinalizeApiServer | UpgradeController | UpgradeEtcdMember, ...]
 
-    @property
-    def parts_without_api_server(
-        self,
-    ) -> tuple[UpgradeNode | UpgradeController | UpgradeEtcdMember, ...]:
-        """Split this combined upgrade of a control plane node into separate actions for the
-        kubelet, the controllers and etcd.
-
-        These can be rolled back without rolling back the API server.
-        """
-        kubelet = UpgradeNode(
-            node=self.node, source=self.source, target=self.target, restarts=self.restarts
-        )
-        return (kubelet, *(c for c in self.changes if not isinstance(c, FinalizeApiServer)))
-
     def is_complete(self, state: ClusterState) -> bool | None:
         return all_of(super().is_complete(state), *(c.is_complete(state) for c in self.changes))
 
