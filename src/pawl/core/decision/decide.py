@@ -5,7 +5,7 @@ or Done, with a message that an operator can act on. The CLI, the log and the te
 message.
 
 A step is done when all of its dependencies are done and the cluster is in the step's end state
-(`action.reached`). The journal is used only for results that the cluster cannot show, such as a
+(`action.is_complete`). The journal is used only for results that the cluster cannot show, such as a
 backup, a soak or an approval, and for transient states, such as a completed leadership transfer.
 
 Before a step starts, the safety invariants are checked again, with the step's most disruptive

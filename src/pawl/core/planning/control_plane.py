@@ -50,14 +50,14 @@ from pawl.core.planning.kubeadm import plan_kubeadm_config
 from pawl.core.planning.maintenance import renew_certificates
 from pawl.core.planning.nodes import stage_nodes_early
 from pawl.core.rules import canary, interrupted, skew
-from pawl.core.rules.rollback_limits import downgrade_blocker, serves_newer
+from pawl.core.rules.rollback_limits import api_server_versions, downgrade_blocker, serves_newer
 from pawl.core.rules.versions import version_of
 
 
 def plan_control_plane(draft: Draft, target: Version) -> None:
     """Add the steps that move API servers and controllers to `target`, which is at most one minor
     version newer."""
-    versions = [v for a in draft.state.api_servers if (v := version_of(API_SERVER, a, draft.state))]
+    versions = api_server_versions(draft.state)
     if not versions:
         draft.refuse(
             "Cannot determine the version of any API server. Fix the errors that `pawl status` "

@@ -24,6 +24,7 @@ from pawl.core.planning.draft import DRAIN_IMPACT, STAGE_DESCRIPTION, Draft
 from pawl.core.planning.kubeadm import plan_kubeadm_config
 from pawl.core.planning.rollout import roll_back_pools, roll_out, rollout_order
 from pawl.core.rules import skew
+from pawl.core.rules.rollback_limits import api_server_versions
 from pawl.core.rules.versions import version_of
 
 NO_DRAIN_IMPACT = "the node's pods stay on it, and their containers can restart"
@@ -242,9 +243,8 @@ def disruption(draft: Draft, node: Node, restarts: tuple[str, ...]) -> str:
 def _kubeadm_config(draft: Draft, target: Version) -> None:
     """Add the step that updates kubeadm-config, from which kubeadm configures nodes and add-ons."""
     state = draft.state
-    servers = [version_of("kube-apiserver", a, state) for a in state.api_servers]
     is_newer = not state.kubeadm_version or Version.parse(state.kubeadm_version) > target
-    if is_newer and any(version and version > target for version in servers):
+    if is_newer and any(version > target for version in api_server_versions(state)):
         return  # The ConfigMap describes the control plane, which stays newer than these nodes.
     todo = _nodes_to_upgrade(draft, CONTROL_PLANE_POOL, target)
     plan_kubeadm_config(draft, target, "nodes", todo[0].host if todo else "")

@@ -94,6 +94,7 @@ from pawl.core.rules.default_etcd import MINIMUM, required
 from pawl.core.rules.deletions import planned_group, unfinished_replacements
 from pawl.core.rules.excluded_workers import exclude, workers_of
 from pawl.core.rules.pool_sizes import pool_sizes
+from pawl.core.rules.rollback_limits import api_server_versions
 from pawl.core.rules.root_causes import OUTAGES, root_causes, without_undecided_notes
 from pawl.core.rules.versions import running, version_of
 from pawl.core.scheduling.step_durations import DurationHistory
@@ -536,11 +537,7 @@ def _upgrade_path(draft: Draft, target: Version) -> list[Version]:
     list.
     """
     span = skew.api_range(draft.state)
-    known = [
-        v
-        for a in draft.state.api_servers
-        if (v := version_of("kube-apiserver", a, draft.state)) is not None
-    ]
+    known = api_server_versions(draft.state)
     if span is not None:
         oldest = span[0]
     elif known:
@@ -592,12 +589,7 @@ def _upgrade_lagging_nodes(draft: Draft, hop: Version) -> None:
         if v is not None and hop.minor_line - v.minor_line > skew.max_node_skew(v.minor_line)
     ]
     if too_old:
-        present = [
-            v
-            for a in draft.state.api_servers
-            if (v := version_of("kube-apiserver", a, draft.state))
-        ]
-        plan_nodes(draft, min(present))
+        plan_nodes(draft, min(api_server_versions(draft.state)))
 
 
 def source_of(state: ClusterState, identities: Mapping[str, str] = {}) -> Source:
