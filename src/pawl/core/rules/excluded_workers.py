@@ -7,7 +7,7 @@ The checks and the planner then see a cluster state without that worker.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -117,42 +117,73 @@ def exclude(
     if any(u.source == "nodes" for u in state.unread):
         return Exclusion()
     workers = workers_of(state)
-    idle = [w for w in workers if w.node not in busy and w.host not in busy]
-    unplanned = {w.node for w in idle if planned is not None and w.node not in planned}
-    # A rollback may end an outage, so it cannot wait for the workers that are powered off.
-    unreachable = {h.name for h in state.hosts if h.ssh_failed} if target.previous else set()
-    if target.previous and not state.groups:  # Nor can pawl reach a host that pawl.yaml omits.
-        unreachable |= {w.host for w in workers if state.host(w.host) is None}
-    lost = [w for w in idle if w.is_dead and w.host in unreachable and w.node not in changed]
-    # A running worker matters only if the rollback changes it, or the API servers' binary.
-    if target.emulate or not target.includes("control-plane"):
-        for worker in (w for w in idle if w.problem and w.host in unreachable and not w.is_dead):
-            node = state.node(worker.node)
-            if not (node and target.includes("nodes") and target.selects_node(node, state)):
-                lost.append(worker)
-    idle = [w for w in idle if w not in lost]
-    down = [w for w in idle if w.problem and w.node not in unplanned]
-    others = [w for w in idle if w.node in unplanned and _is_within_skew(w, target)]
-    with_node = {w.host for w in workers}
-    others += [
-        Worker(node=h.name, host=h.name, problem="is unreachable over SSH and has no Node object")
-        for h in state.hosts
-        if h.roles == ("worker",) and h.ssh_failed and h.name not in with_node
-        if h.name not in busy and state.node(h.name) is None
-    ]
-    limit = max(limits.max_quarantined, min(len(workers) // WORKERS_PER_SKIP, MAX_SKIPPED))
-    suspects = [w.node for w in down if w.node in changed]
-    refusal = ""
+    unplanned, abandoned, down = [], [], []
+    for worker in workers:
+        if worker.node in busy or worker.host in busy:
+            continue
+        if target.previous and _rollback_abandons(worker, state, target, changed):
+            abandoned.append(worker)
+        elif planned is not None and worker.node not in planned:
+            if _is_within_skew(worker, target):
+                unplanned.append(worker)
+        elif worker.problem:
+            down.append(worker)
+    skipped = (*unplanned, *_unregistered_workers(state, workers, busy), *abandoned)
+    if refusal := _skip_blocker(down, len(workers), target, limits, changed):
+        return Exclusion(workers=skipped, refusal=refusal)
+    return Exclusion(workers=(*skipped, *down))
+
+
+def _rollback_abandons(
+    worker: Worker, state: ClusterState, target: Target, changed: Collection[str]
+) -> bool:
+    """Return whether a rollback leaves out a worker that pawl cannot reach, regardless of the
+    limits. A rollback may end an outage, so it cannot wait for such a worker."""
+    host = state.host(worker.host)
+    # Without machine groups, pawl has no way to change a host that pawl.yaml omits.
+    is_unreachable = host.ssh_failed if host else not state.groups
+    if not is_unreachable:
+        return False
+    if worker.is_dead:
+        return worker.node not in changed  # Otherwise, the rollback itself may be the cause.
+    if not worker.problem:
+        return False
+    if target.includes("control-plane") and not target.emulate:
+        return False  # Its running kubelet would be newer than the API servers' binary.
+    node = state.node(worker.node)
+    return not (node and target.includes("nodes") and target.selects_node(node, state))
+
+
+def _unregistered_workers(
+    state: ClusterState, workers: Collection[Worker], busy: Collection[str]
+) -> Iterator[Worker]:
+    """Yield the unreachable worker hosts that have no Node object. They run no pods, so they do
+    not count toward the limit."""
+    registered = {worker.host for worker in workers}
+    for host in state.hosts:
+        if host.name in busy or host.name in registered or state.node(host.name):
+            continue
+        if host.roles == ("worker",) and host.ssh_failed:
+            problem = "is unreachable over SSH and has no Node object"
+            yield Worker(node=host.name, host=host.name, problem=problem)
+
+
+def _skip_blocker(
+    down: list[Worker], total: int, target: Target, limits: LimitConfig, changed: Collection[str]
+) -> str:
+    """Return why the unavailable workers, out of `total`, may not be skipped, or "" if they may."""
     if skewed := [w.node for w in down if not _is_within_skew(w, target)]:
-        refusal = f"The version of {abbreviate(skewed)} would violate the version skew policy."
-    elif len(down) > limit:
-        refusal = (
+        return f"The version of {abbreviate(skewed)} would violate the version skew policy."
+    limit = max(limits.max_quarantined, min(total // WORKERS_PER_SKIP, MAX_SKIPPED))
+    if len(down) > limit:
+        return (
             f"{counted(len(down), 'worker', 'are')} unavailable, and pawl skips at most {limit} in "
             f"this cluster. To skip more, set policy.limits.max_quarantined to {len(down)}."
         )
-    elif len(suspects) > max(1, limits.max_quarantined):
-        refusal = f"{abbreviate(suspects)} became unavailable after this run changed them."
-    return Exclusion(workers=(*others, *lost, *(() if refusal else down)), refusal=refusal)
+    suspects = [w.node for w in down if w.node in changed]
+    if len(suspects) > max(1, limits.max_quarantined):
+        return f"{abbreviate(suspects)} became unavailable after this run changed them."
+    return ""
 
 
 def _is_within_skew(worker: Worker, target: Target) -> bool:
