@@ -305,7 +305,7 @@ async def test_host_problems_block_only_an_unsafe_restart_after_finalization() -
         await rollback_plan(cluster)
     patch = await rollback_plan(cluster, "patch")
     assert {f.code for f in patch.findings if not f.is_blocking} == {"PAWL-H003", "PAWL-H004"}
-    assert any("The rollback will stop" in f.message for f in patch.findings)
+    assert any("The run will stop" in f.message for f in patch.findings)
 
 
 @virtual

@@ -43,6 +43,7 @@ from pawl.core.model.version import Version
 from pawl.core.planning import planner
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.ports.journal import Journal
+from pawl.core.preflight.incident import incident_findings
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.rules import outages, versions
 from pawl.core.scheduling.step_durations import DurationHistory, history_of_runs
@@ -174,7 +175,8 @@ async def _plan_repair(
     if (repair := planner.plan_repair(state, target, cluster.config)) is None:
         return None
     _, binaries = await collect_checksums(repair, state, cluster.artifacts, cluster.runtime, report)
-    return replace(repair, binaries=binaries)
+    findings = (*repair.findings, *incident_findings(repair, state, cluster.config))
+    return replace(repair, binaries=binaries, findings=findings)
 
 
 async def _test_restore_gap(

@@ -30,7 +30,7 @@ from pawl.core.planning.repair import repair_blockers
 from pawl.core.planning.rollback import manual_repair
 from pawl.core.planning.rollback.restore import RestoredVersions
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
-from pawl.core.preflight.rollback_checks import rollback_preflight
+from pawl.core.preflight.incident import incident_findings
 from pawl.core.rules import interrupted, outages
 from pawl.core.rules.excluded_workers import Exclusion, exclude
 
@@ -97,7 +97,7 @@ async def plan_for_target(
     else:
         if plan.replaces_without_api:
             plan = with_findings(cluster, plan, state, repair_blockers(state, plan))
-        warnings = (*rollback_preflight(plan, state, cluster.config), *warnings)
+        warnings = (*incident_findings(plan, state, cluster.config), *warnings)
     return replace(plan, findings=(*plan.findings, *warnings)).with_digest()
 
 

@@ -37,7 +37,7 @@ from pawl.core.model.version import Version
 from pawl.core.planning.repair import repair_blockers
 from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback, ignore_progress
 from pawl.core.ports.inuse import HostConfigSnapshot
-from pawl.core.preflight.rollback_checks import rollback_preflight
+from pawl.core.preflight.incident import incident_findings
 from pawl.core.report.runbook import OwnerLookup
 from pawl.core.rules.removed import ComponentUpgrade
 
@@ -70,7 +70,7 @@ async def with_readiness(
     host, new, downgrade = find_downgrade(release_data_for(config), state, readings, old)
     skipped = {name: why for name, why in skipped_checks((), config).items() if name != "changelog"}
     objects, facts = ObjectCheck(downgrade), InventoryFacts()
-    found = [*rollback_preflight(plan, state, config), *repair_blockers(state, plan)]
+    found = [*incident_findings(plan, state, config), *repair_blockers(state, plan)]
     if not downgrade.data.covers(downgrade.new):
         found.append(
             unread_source("release data", f"this pawl version ends at {downgrade.data.newest}")

@@ -60,6 +60,9 @@ SUBJECTS = (
 
 
 def run(facts: Facts) -> tuple[Finding, ...]:
-    """Run all preflight checks and return their findings, deduplicated and with blockers first."""
-    found = {f for check in CHECKS for f in check(facts)}
+    """Return the findings of the checks for the kind of plan, deduplicated and blockers first."""
+    found: set[Finding] = set()
+    for check, exempt in CHECKS.items():
+        if exempt is None or facts.kind not in exempt.kinds:
+            found.update(check(facts))
     return tuple(sorted(found, key=lambda f: (f.severity.rank, f)))

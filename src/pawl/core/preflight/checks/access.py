@@ -8,7 +8,7 @@ from pawl.core.drain.planning.forecast import nodes_to_drain
 from pawl.core.model.facts.cluster import Host
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 
 NO_UPGRADE_METHOD = Code.NO_UPGRADE_METHOD
 
@@ -28,7 +28,7 @@ def _changed_in_place(facts: Facts) -> Iterator[tuple[Host, str, bool]]:
             yield host, component, healthy
 
 
-@check()
+@check(Exempt.IN_PLANNER)
 def upgrade_method(facts: Facts) -> Iterator[Finding]:
     if names := sorted({host.name for host, _, _ in _changed_in_place(facts) if not host.ssh}):
         yield finding(
@@ -69,7 +69,7 @@ def managed(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def etcd_access(facts: Facts) -> Iterator[Finding]:
     if facts.makes_backup and not facts.state.etcd_access:
         yield finding(

@@ -10,11 +10,11 @@ from pawl.core.model.facts.charts import ChartPreview
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Minor, Version
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules.add_ons import Schedule, served_minors, unfinished_remedy
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def upgradable(facts: Facts) -> Iterator[Finding]:
     """Report add-ons whose current version is unknown or whose rollout is incomplete."""
     for schedule in facts.add_on_schedules():
@@ -48,7 +48,7 @@ def _pending(schedule: Schedule, facts: Facts) -> list[str]:
     return schedule.pending(running, "after", Minor.parse(facts.target.kubernetes))
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def supported_path(facts: Facts) -> Iterator[Finding]:
     """Report the combinations of add-on and Kubernetes versions that the plan creates and that the
     vendor does not list."""
@@ -120,7 +120,7 @@ def _combinations(
         running = [during, *after][-1]
 
 
-@check()
+@check(Exempt.LATER_ROLLBACK)
 def prepared(facts: Facts) -> Iterator[Finding]:
     """Report the parts of an add-on's upgrade or rollback that pawl cannot perform."""
     for schedule in facts.add_on_schedules():
@@ -157,7 +157,7 @@ def prepared(facts: Facts) -> Iterator[Finding]:
             yield finding(Code.ADD_ON_UNPREPARED, subject, message, remedy)
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def rendered_charts(facts: Facts) -> Iterator[Finding]:
     """Report the problems that pawl found when it rendered the planned charts."""
     previews = facts.evidence.charts if facts.evidence else {}

@@ -8,13 +8,13 @@ from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import Installed
 from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules import graceful_stop
 
 BY_PLAN = "No action is required: the plan sets it during the first restart"
 
 
-@check()
+@check(Exempt.CAN_WAIT)
 def shutdown_delay(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_control_plane or len(facts.state.api_servers) < 2:
         return
@@ -29,7 +29,7 @@ def shutdown_delay(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.CAN_WAIT)
 def readiness_check(facts: Facts) -> Iterator[Finding]:
     balancer = facts.config.load_balancer
     restarts = facts.touches_control_plane and len(facts.state.api_servers) > 1

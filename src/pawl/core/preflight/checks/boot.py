@@ -13,7 +13,7 @@ from pawl.core.model.facts.startup import BootProblemKind
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.settings.hooks import RebootPolicy
 from pawl.core.model.settings.layout import CONTAINERD, CONTROL_PLANE, WORKER
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules.container_runtime import planned_version
 
 _REMEDIES: dict[BootProblemKind, str] = {
@@ -45,7 +45,7 @@ def stored_state(facts: Facts) -> Iterator[Finding]:
         return
     drained, upgraded = set(nodes_to_drain(state, target)), set(nodes_to_upgrade(state, target))
     for host in hosts:
-        policy = _reboot_policy(facts, host, drained)
+        policy = _reboot_policy(facts, host, drained) if facts.kind == "upgrade" else "never"
         reboots = policy == "always" or (policy == "if-required" and bool(host.awaits_reboot))
         restarted = _restarted_components(facts, host, upgraded)
         yield from _findings(host, state, restarted, reboots, may_reboot=policy != "never")
@@ -116,7 +116,7 @@ def _findings(
             )
 
 
-@check()
+@check(Exempt.CAN_WAIT)
 def watchdog(facts: Facts) -> Iterator[Finding]:
     for host in (h for h in facts.state.hosts if not h.can_run_watchdog):
         yield finding(

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.model.version import Minor, Version
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules.container_runtime import is_selected, planned_version, skip_reason
 
 _REMOVED_FEATURES = {
@@ -23,7 +23,7 @@ _REMOVED_FEATURES = {
 (pkg/deprecation). The warnings' own dates are unreliable, because removals get postponed."""
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def containerd_upgrade(facts: Facts) -> Iterator[Finding]:
     """Report the nodes on which `--containerd` would not have the expected effect."""
     state, target = facts.state, facts.target
@@ -58,7 +58,7 @@ def containerd_upgrade(facts: Facts) -> Iterator[Finding]:
             yield finding(Code.CONTAINERD_DOWNGRADE, subject, message, remedy)
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def containerd_deprecations(facts: Facts) -> Iterator[Finding]:
     """Report containerd's own deprecation warnings before it moves to a newer minor version."""
     for use in facts.evidence.uses if facts.evidence else ():

@@ -14,7 +14,7 @@ from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.model.version import Version, minor_of
 from pawl.core.model.version_table import EMULATION_FLOOR
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules import health, interrupted, skew
 from pawl.core.rules.versions import running
 
@@ -26,7 +26,7 @@ def _etcd_goes_first(facts: Facts) -> bool:
     return any(m.version and Version.parse(m.version) != target for m in facts.state.members)
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def servers_ready(facts: Facts) -> Iterator[Finding]:
     """Report API servers that are not ready.
 
@@ -56,7 +56,7 @@ def servers_ready(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def balanced(facts: Facts) -> Iterator[Finding]:
     """Report a load balancer with too few API servers to take one out of service.
 
@@ -116,7 +116,7 @@ def balanced(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def skew_now(facts: Facts) -> Iterator[Finding]:
     """Report existing violations of the version skew policy.
 
@@ -169,7 +169,7 @@ def _upgraded(facts: Facts) -> ClusterState:
     return state
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def two_step(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_control_plane:
         return
@@ -198,7 +198,7 @@ def two_step(facts: Facts) -> Iterator[Finding]:
     )
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def alpha(facts: Facts) -> Iterator[Finding]:
     """Report alpha APIs and feature gates that would be enabled with `--emulated-version`.
 
@@ -254,7 +254,7 @@ def writable(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def controllers(facts: Facts) -> Iterator[Finding]:
     for c in facts.state.controllers:
         subject = Subject(c.component, host=c.host)
@@ -282,7 +282,7 @@ def controllers(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def complaints(facts: Facts) -> Iterator[Finding]:
     """Report flags that the target version's binary rejected in a trial run."""
     for c in facts.complaints:
@@ -294,7 +294,7 @@ def complaints(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check()
+@check(Exempt.CAN_WAIT)
 def endpoints(facts: Facts) -> Iterator[Finding]:
     """Report API servers that use a single etcd member and become unready when it restarts.
 
@@ -321,7 +321,7 @@ def endpoints(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.CAN_WAIT)
 def direct(facts: Facts) -> Iterator[Finding]:
     """Report clients that bypass the load balancer and so cannot fail over during a restart.
 
@@ -410,7 +410,7 @@ def haproxy_rewrite(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check()
+@check(Exempt.CAN_WAIT)
 def kubectl(facts: Facts) -> Iterator[Finding]:
     """Report kubectl binaries that are more than one minor version older or newer than the target,
     which the version skew policy does not support."""

@@ -13,7 +13,7 @@ from pawl.core.model.facts.flags import parse_bool
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.integers import parse_int
 from pawl.core.model.version import Version, minor_of
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.release_data.etcd_rules import RemovedEtcdFlag
 from pawl.core.release_data.known_problems import fixed_release, known_problems
 from pawl.core.rules import etcd, health, interrupted, quorum
@@ -31,7 +31,7 @@ def _subject(member: EtcdMember) -> Subject:
     return Subject("etcd member", member.name)
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def members_up(facts: Facts) -> Iterator[Finding]:
     """Report unhealthy etcd members. Every plan requires all members to be healthy, because every
     step writes to etcd."""
@@ -87,7 +87,7 @@ def clean(facts: Facts) -> Iterator[Finding]:
             yield finding(Code.ETCD_LEARNER, _subject(m), "is a learner.")
 
 
-@check()
+@check(Exempt.RUNNING_CLUSTER)
 def agreed(facts: Facts) -> Iterator[Finding]:
     voters = [m for m in facts.state.voters if m.healthy]
     if not voters:
@@ -110,7 +110,7 @@ def agreed(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def caught_up(facts: Facts) -> Iterator[Finding]:
     """Report etcd members that lag behind the leader (etcd#6019).
 
@@ -127,7 +127,7 @@ def caught_up(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.CAN_WAIT)
 def quota(facts: Facts) -> Iterator[Finding]:
     ratio = MAX_QUOTA_RATIO
     for m in facts.state.members:
@@ -148,7 +148,7 @@ def quota(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.IN_PLANNER)
 def size(facts: Facts) -> Iterator[Finding]:
     voters = len(facts.state.voters)
     static = any(facts.state.installed(m.host, "etcd").pod for m in facts.state.voters)
@@ -176,7 +176,7 @@ def size(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def mixed(facts: Facts) -> Iterator[Finding]:
     """Report etcd members that run different minor versions if the plan does not upgrade etcd.
 
@@ -193,7 +193,7 @@ def mixed(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check()
+@check(Exempt.RAN_BEFORE)
 def releases(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_etcd:
         return
@@ -227,7 +227,7 @@ def releases(facts: Facts) -> Iterator[Finding]:
         yield finding(Code.ETCD_SKEW, "etcd", f"members run {min(minors)} to {max(minors)}.")
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def dropped(facts: Facts) -> Iterator[Finding]:
     """Report etcd flags that the target release has removed, and name their replacements."""
     if not facts.touches_etcd:
@@ -365,7 +365,7 @@ def data_directory(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.CAN_WAIT)
 def initial_cluster(facts: Facts) -> Iterator[Finding]:
     """Report etcd members whose `--initial-cluster` lists no other member.
 
@@ -389,7 +389,7 @@ def initial_cluster(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def downgrade(facts: Facts) -> Iterator[Finding]:
     """Report an active etcd downgrade that the plan neither completes nor cancels.
 
@@ -412,7 +412,7 @@ def downgrade(facts: Facts) -> Iterator[Finding]:
     )
 
 
-@check()
+@check(Exempt.RUNNING_CLUSTER)
 def backup(facts: Facts) -> Iterator[Finding]:
     if facts.makes_backup and facts.state.etcd_access and not facts.config.backup.directory:
         yield finding(Code.NO_BACKUP_DIRECTORY, "pawl.yaml", "has no directory for etcd snapshots.")

@@ -6,13 +6,13 @@ from collections.abc import Iterator
 
 from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.version import Minor, Version
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.release_data.known_problems import known_problems
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.rules.default_etcd import DEFAULT, MINIMUM, is_managed, pinned_version, required
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def kubeadm_etcd(facts: Facts) -> Iterator[Finding]:
     """Explain why pawl chose the target etcd version, if the operator did not specify one, and warn
     if `imageTag` in kubeadm-config differs from that version."""
@@ -41,7 +41,7 @@ def kubeadm_etcd(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check()
+@check(Exempt.CAN_WAIT)
 def outdated_etcd(facts: Facts) -> Iterator[Finding]:
     """Report a single warning if the etcd version after the upgrade is older than the target
     version of kubeadm expects, or has a known bug.

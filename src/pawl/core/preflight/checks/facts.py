@@ -1,11 +1,12 @@
 """The input of preflight checks, and the registry of checks.
 
-A check is a pure function from facts to findings. All checks always run, so that a refused
-plan lists every problem at once.
+A check is a pure function from facts to findings. It applies to every kind of plan, unless it
+declares an exemption. No check stops the others, so that a refusal lists every problem at once.
 """
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
@@ -16,7 +17,7 @@ from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.facts.groups import Group, GroupRole
 from pawl.core.model.facts.host_config import FlagRejection
 from pawl.core.model.findings import Finding
-from pawl.core.model.plan import Target
+from pawl.core.model.plan import PlanKind, Target
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Version
 from pawl.core.preflight.plan_evidence import PlanEvidence
@@ -30,12 +31,14 @@ from pawl.core.rules.excluded_workers import Exclusion
 class Facts:
     """The input of every preflight check.
 
-    `evidence` is None when only the live cluster state is checked, such as at the start of a run.
+    `evidence` is None when only the live cluster state is checked: at the start of a run, and for a
+    rollback or a repair.
     """
 
     state: ClusterState
     target: Target
     config: Config
+    kind: PlanKind = "upgrade"
     complaints: tuple[FlagRejection, ...] = ()
     evidence: PlanEvidence | None = None
     release_data: ReleaseData = field(default_factory=default_release_data)
@@ -147,14 +150,33 @@ class Facts:
 Check = Callable[[Facts], Iterable[Finding]]
 
 
-CHECKS: list[Check] = []
+_ROLLBACKS, _REPAIRS = ("rollback", "rollback-repair"), ("repair", "rollback-repair")
+_BOTH = (*_ROLLBACKS, "repair")
 
 
-def check() -> Callable[[Check], Check]:
-    """Return a decorator that registers a preflight check."""
+class Exempt(enum.Enum):
+    """The reasons why a check may omit some kinds of plan."""
+
+    NEW_VERSION = _BOTH, "It prepares for a newer minor version, which these plans never install."
+    SYMPTOM = _BOTH, "It reports a failure or an unfinished upgrade, which these plans expect."
+    CAN_WAIT = _BOTH, "Its problem does not stop these plans, and can be fixed after the incident."
+    IN_PLANNER = _BOTH, "It depends on the steps, so the planner of these plans handles the case."
+    LATER_ROLLBACK = _BOTH, "It protects the rollback of the plan, and these plans have none."
+    RAN_BEFORE = _ROLLBACKS, "It objects to a release, and a rollback has no other to choose."
+    RUNNING_CLUSTER = _REPAIRS, "It assumes a working control plane, which a repair restores."
+
+    def __init__(self, kinds: tuple[PlanKind, ...], reason: str) -> None:
+        self.kinds, self.reason = kinds, reason
+
+
+CHECKS: dict[Check, Exempt | None] = {}
+
+
+def check(exempt: Exempt | None = None) -> Callable[[Check], Check]:
+    """Return a decorator that registers a check for every kind of plan that is not exempt."""
 
     def register(function: Check) -> Check:
-        CHECKS.append(function)
+        CHECKS[function] = exempt
         return function
 
     return register

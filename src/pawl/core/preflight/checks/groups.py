@@ -10,7 +10,7 @@ from pawl.core.model.facts.groups import Group, GroupProblem, ProblemKind
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.version import Minor
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules import quorum, skew
 from pawl.core.rules.deletions import (
     runs_no_etcd,
@@ -55,7 +55,7 @@ def _is_minor_upgrade(facts: Facts) -> bool:
     return span[0] < Minor.parse(facts.target.kubernetes)
 
 
-@check()
+@check(Exempt.RUNNING_CLUSTER)
 def driver_problems(facts: Facts) -> Iterator[Finding]:
     """Report the problems of the groups to replace, and a rollout in any group."""
     replaced = {g.name for g in facts.replaced_groups()}
@@ -71,7 +71,7 @@ def problem_finding(group: str, problem: GroupProblem) -> Finding:
     return finding(code, Subject("group", group), problem.message, problem.remedy)
 
 
-@check()
+@check(Exempt.RUNNING_CLUSTER)
 def replaceable(facts: Facts) -> Iterator[Finding]:
     for group in facts.replaced_groups():
         for message, remedy in _obstacles(facts, group):
@@ -108,7 +108,7 @@ def _obstacles(facts: Facts, group: Group) -> Iterator[tuple[str, str]]:
         )
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def control_plane(facts: Facts) -> Iterator[Finding]:
     state, groups = facts.state, facts.replaced_groups("control-plane")
     if not groups:
@@ -143,7 +143,7 @@ def control_plane(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def templates(facts: Facts) -> Iterator[Finding]:
     replaced = {g.name for g in facts.replaced_groups()}
     manual = {g.name for g in facts.config.groups if not g.publish_command}
@@ -172,7 +172,7 @@ def templates(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def membership(facts: Facts) -> Iterator[Finding]:
     """Report machines that run no component of their role, which suggests the wrong group."""
     state, busy = facts.state, machines.in_replacement(facts.state)
@@ -196,7 +196,7 @@ def membership(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.CAN_WAIT)
 def maintenance(facts: Facts) -> Iterator[Finding]:
     target, replaced = facts.target, {g.name for g in facts.replaced_groups()}
     for group in facts.state.groups:
@@ -225,7 +225,7 @@ def maintenance(facts: Facts) -> Iterator[Finding]:
                 )
 
 
-@check()
+@check(Exempt.IN_PLANNER)
 def deletions(facts: Facts) -> Iterator[Finding]:
     state, replaced = facts.state, facts.replaced_groups()
     yield from unfinished_replacements(state, {g.name for g in replaced})

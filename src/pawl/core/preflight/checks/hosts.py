@@ -13,14 +13,16 @@ from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.layout import CONTAINERD
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules import interrupted
 
 FREE_DISK_PER_ETCD_DATABASE = 3.0
 """Free disk space that an etcd member needs for snapshots, as a multiple of its database size."""
+_AFTER_STAGING = 0.5
+"""The fraction of the required free space that is enough once an upgrade has staged binaries."""
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def complete(facts: Facts) -> Iterator[Finding]:
     """Report data sources that could not be read, because a plan needs the complete state."""
     for u in interrupted.unexplained(facts.state, facts.target):
@@ -31,7 +33,7 @@ def complete(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def reachable(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:
         if not host.ssh_failed:
@@ -55,7 +57,7 @@ def reachable(facts: Facts) -> Iterator[Finding]:
 @check()
 def disks(facts: Facts) -> Iterator[Finding]:
     """Report disks with too little space for the new binaries, or for copies of etcd's database."""
-    return _full_disks(facts, 1.0)
+    return _full_disks(facts, 1.0 if facts.kind == "upgrade" else _AFTER_STAGING)
 
 
 def _full_disks(facts: Facts, fraction: float) -> Iterator[Finding]:
@@ -81,12 +83,9 @@ def _full_disks(facts: Facts, fraction: float) -> Iterator[Finding]:
 def disk_blockers(
     host: Host, state: ClusterState, target: Target, config: Config
 ) -> tuple[Finding, ...]:
-    """Return the disks of a host that are too full to restart a component during a run.
-
-    Half of the space required at plan time is enough, because pawl has staged binaries since.
-    """
+    """Return the disks of a host that are too full to restart a component during a run."""
     facts = Facts(state=replace(state, hosts=(host,)), target=target, config=config)
-    return tuple(_full_disks(facts, 0.5))
+    return tuple(_full_disks(facts, _AFTER_STAGING))
 
 
 @check()
@@ -106,7 +105,7 @@ def clocks(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.CAN_WAIT)
 def reboots(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:
         if host.awaits_reboot and (facts.target.reboot or facts.config.policy.reboot) == "never":
@@ -118,7 +117,7 @@ def reboots(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def selected_versions(facts: Facts) -> Iterator[Finding]:
     """Report components whose installed version differs from the running version."""
     state = facts.state
@@ -142,7 +141,7 @@ def selected_versions(facts: Facts) -> Iterator[Finding]:
 def fences(facts: Facts) -> Iterator[Finding]:
     """Report hosts whose stored fencing epoch is implausibly high, which makes them reject commands
     from every pawl process."""
-    reached = [h for h in facts.state.hosts if h.reachable]
+    reached = [h for h in facts.state.hosts if h.reachable or h.epoch]
     highest = epochs.highest(0, [h.epoch for h in reached])
     for host in reached:
         if epochs.is_implausible(host.epoch, highest):
@@ -155,7 +154,7 @@ def fences(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.LATER_ROLLBACK)
 def running_binaries(facts: Facts) -> Iterator[Finding]:
     """Report running binaries whose checksum differs from the file on disk or from the release.
 
@@ -186,7 +185,7 @@ def running_binaries(facts: Facts) -> Iterator[Finding]:
                 )
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def failed(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:
         for component in host.installed:

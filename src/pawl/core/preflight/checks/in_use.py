@@ -14,7 +14,7 @@ from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.settings.layout import WORKER
 from pawl.core.model.version import Minor
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules import removed
 
 CONTROL_PLANE = ("kube-apiserver", *CONTROLLERS)
@@ -55,32 +55,32 @@ def _each(
             yield from rule(removed.ComponentUpgrade(use, component, target, facts.release_data))
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def feature_gates(facts: Facts) -> Iterator[Finding]:
     return _each(facts, removed.feature_gates)
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def removed_flags(facts: Facts) -> Iterator[Finding]:
     return _each(facts, removed.removed_flags)
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def admission_plugins(facts: Facts) -> Iterator[Finding]:
     return _each(facts, removed.admission_plugins)
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def configuration(facts: Facts) -> Iterator[Finding]:
     return _each(facts, removed.configuration)
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def served_apis(facts: Facts) -> Iterator[Finding]:
     return _each(facts, removed.served_apis)
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def unread(facts: Facts) -> Iterator[Finding]:
     """Report component configuration on the hosts that pawl could not read."""
     for use in facts.evidence.uses if facts.evidence else ():

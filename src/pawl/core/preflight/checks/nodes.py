@@ -13,12 +13,12 @@ from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import minor_of
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules import interrupted, skew
 from pawl.core.verify.analysis.checks import first_sample_deadline
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def ready(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
         if interrupted.is_node_interrupted(n, facts.state):
@@ -37,7 +37,7 @@ def ready(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.IN_PLANNER)
 def skipped_workers(facts: Facts) -> Iterator[Finding]:
     """Report the unavailable workers that the plan leaves out."""
     for worker in facts.excluded.unavailable:
@@ -48,7 +48,7 @@ def skipped_workers(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def cordoned(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
         if n.unschedulable and not interrupted.is_node_interrupted(n, facts.state):
@@ -59,7 +59,7 @@ def cordoned(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def pressure(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
         conditions = [c for c in n.conditions if c in (*PRESSURE, "NetworkUnavailable")]
@@ -67,7 +67,7 @@ def pressure(facts: Facts) -> Iterator[Finding]:
             yield finding(Code.NODE_PRESSURE, f"node {n.name}", f"reports {', '.join(conditions)}.")
 
 
-@check()
+@check(Exempt.SYMPTOM)
 def versions(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_nodes:
         return
@@ -78,7 +78,7 @@ def versions(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.CAN_WAIT)
 def pool_limits(facts: Facts) -> Iterator[Finding]:
     """Report per-pool limits that have no effect, for example because of a misspelled name."""
     pools = {h.node_pool for h in facts.state.hosts if "worker" in h.roles} - {CONTROL_PLANE_POOL}
@@ -91,7 +91,7 @@ def pool_limits(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check()
+@check(Exempt.IN_PLANNER)
 def spare_capacity(facts: Facts) -> Iterator[Finding]:
     """Report a cluster that has no second schedulable node to receive the pods of a drained
     node."""
@@ -122,7 +122,7 @@ def spare_capacity(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check()
+@check(Exempt.IN_PLANNER)
 def known_hosts(facts: Facts) -> Iterator[Finding]:
     """Report nodes that must be upgraded but whose host is not listed in pawl.yaml. The run would
     stop when it reached such a node.
@@ -227,7 +227,7 @@ def _misdirected_members(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def unsupported_nodes(facts: Facts) -> Iterator[Finding]:
     """Report the Windows and virtual nodes that the plan does not upgrade.
 
@@ -253,7 +253,7 @@ def unsupported_nodes(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def soak_lengths(facts: Facts) -> Iterator[Finding]:
     """Report soak times that are too short for the metric checks to measure the pods on upgraded
     nodes."""

@@ -9,19 +9,19 @@ from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.release_notes import EvaluatedNote
 from pawl.core.model.version import Minor
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.rules import skew
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def release_notes(facts: Facts) -> Iterator[Finding]:
     """Report the urgent release notes that an operator must acknowledge, and those that are only
     advisory."""
     yield from note_findings(facts.evidence.notes if facts.evidence else ())
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def notes_read(facts: Facts) -> Iterator[Finding]:
     """Report releases in the upgrade path whose release notes are unavailable.
 
@@ -62,20 +62,20 @@ def _unreadable_source(code: Code, command: str, unread: Unread) -> Finding:
     )
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def scan_read(facts: Facts) -> Iterator[Finding]:
     """Report the data sources that `pawl check scan` could not read."""
     for unread in facts.evidence.scan_unread if facts.evidence else ():
         yield _unreadable_source(Code.SCAN_UNREAD, "scan", unread)
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def scanned(facts: Facts) -> Iterator[Finding]:
     """Yield the findings of `pawl check scan`."""
     yield from facts.evidence.scan if facts.evidence else ()
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def inventory_read(facts: Facts) -> Iterator[Finding]:
     """Report the data sources that `pawl check inventory` could not read, because an installed
     add-on may have been missed as a result."""
@@ -83,13 +83,13 @@ def inventory_read(facts: Facts) -> Iterator[Finding]:
         yield _unreadable_source(Code.INVENTORY_UNREAD, "inventory", unread)
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def inventoried(facts: Facts) -> Iterator[Finding]:
     """Yield the findings of `pawl check inventory`."""
     yield from facts.evidence.inventory if facts.evidence else ()
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def untested_binaries(facts: Facts) -> Iterator[Finding]:
     for binary in facts.evidence.not_validated if facts.evidence else ():
         yield finding(

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.layout import CONTAINERD
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 
 
-@check()
+@check(Exempt.LATER_ROLLBACK)
 def package_availability(facts: Facts) -> Iterator[Finding]:
     """Report the dependencies and rollback packages that the repository does not provide."""
     for row in facts.binaries:

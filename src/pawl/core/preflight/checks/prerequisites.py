@@ -10,11 +10,11 @@ from pawl.core.model.facts.images import FROZEN_REGISTRY, REGISTRY, registry_of
 from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import OLDEST_SUPPORTED
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules import coredns, skew
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def supported_version(facts: Facts) -> Iterator[Finding]:
     """Refuse a Kubernetes upgrade while an API server is older than the oldest supported minor
     version."""
@@ -29,7 +29,7 @@ def supported_version(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def frozen_registry(facts: Facts) -> Iterator[Finding]:
     """Warn if the upgrade moves the cluster's images from k8s.gcr.io to the current registry."""
     if not facts.config.layout.supports.bundled_add_ons or not facts.target.kubernetes:
@@ -81,7 +81,7 @@ def required_tools(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def coredns_migration(facts: Facts) -> Iterator[Finding]:
     """Warn if the plan leaves CoreDNS unchanged because kubeadm would fail to migrate it."""
     found = facts.state.add_on(coredns.WORKLOAD)

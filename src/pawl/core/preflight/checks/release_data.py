@@ -11,7 +11,7 @@ from pawl.core.model.dates import iso_date
 from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import NEWEST_TESTED
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.release_data.store import MAX_AGE_DAYS
 
 UNCHECKED = {
@@ -39,7 +39,7 @@ def _untested_minors(facts: Facts) -> dict[str, str]:
     return found
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def target_known(facts: Facts) -> Iterator[Finding]:
     """Report one blocker for the untested target minor versions, or warn if `--allow-untested` is
     set."""
@@ -61,7 +61,7 @@ def target_known(facts: Facts) -> Iterator[Finding]:
     )
 
 
-@check()
+@check(Exempt.CAN_WAIT)
 def data_age(facts: Facts) -> Iterator[Finding]:
     """Warn if the release data was outdated at the time the cluster state was observed."""
     age = facts.release_data.age_days(iso_date(facts.state.taken_at))

@@ -25,7 +25,7 @@ from pawl.core.model.version_table import (
     MIN_KERNELS,
     PROXY_MODE_EXPECTED_SINCE,
 )
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.preflight.checks.in_use import target_minor, upgraded_components
 from pawl.core.release_data.rows import VersionRequirement, minor_sort_key
 from pawl.core.rules.container_runtime import with_planned_runtimes
@@ -34,7 +34,7 @@ from pawl.core.rules.removed import gates
 _RUNTIME = re.compile(r"^(?P<name>[\w-]+)(?:://| )v?(?P<version>\d+\.\d+(?:\.\d+)?)")
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def runtimes(facts: Facts) -> Iterator[Finding]:
     target = target_minor(facts)
     if not target or facts.evidence is None:
@@ -137,7 +137,7 @@ def _numbers(text: str) -> tuple[int, ...]:
     return tuple(int(n) for n in re.findall(r"\d{1,9}", text)[:3])
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def cgroups(facts: Facts) -> Iterator[Finding]:
     target = target_minor(facts)
     if not target or Minor.parse(target) < CGROUP_V1_REJECTED_SINCE:
@@ -185,7 +185,7 @@ def _allows_v1(use: HostUse) -> tuple[bool, Location]:
     return allowed, where
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def kernels(facts: Facts) -> Iterator[Finding]:
     """Report kernels that are older than an enabled Kubernetes feature requires."""
     target = target_minor(facts)
@@ -226,7 +226,7 @@ def _enabled_at(use: HostUse, component: str, requirement: str) -> Location | No
     return None
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def unsupported_kernels(facts: Facts) -> Iterator[Finding]:
     """Report each kernel release once."""
     target = target_minor(facts)
@@ -250,7 +250,7 @@ def _proxy_daemons(facts: Facts) -> tuple[HostUse, ...]:
     return facts.evidence.proxies if facts.evidence and facts.touches_nodes else ()
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def proxy_modes(facts: Facts) -> Iterator[Finding]:
     problems = {
         "ipvs": (IPVS_DEPRECATED_SINCE, "uses the deprecated IPVS mode, which 1.40 is to disable."),
@@ -272,7 +272,7 @@ def proxy_modes(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check()
+@check(Exempt.NEW_VERSION)
 def providers(facts: Facts) -> Iterator[Finding]:
     target = target_minor(facts)
     if not target:

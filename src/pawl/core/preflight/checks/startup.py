@@ -72,7 +72,7 @@ def certificates(facts: Facts) -> Iterator[Finding]:
     restarts = _restart_test(facts)
     for host in facts.state.hosts:
         renewed = renewal.due(host, facts.state, facts.target, facts.config)
-        if renewed:
+        if renewed and facts.kind == "upgrade":
             yield _renewed(host, renewed, now)
         for c in host.certificates:
             days = (c.not_after - now) / _DAY
@@ -299,41 +299,57 @@ def manifest_edits(facts: Facts) -> Iterator[Finding]:
                 )
 
 
-def restart_blockers(
-    host: Host, state: ClusterState, target: Target, config: Config
-) -> tuple[Finding, ...]:
-    """Return findings for the problems that would prevent a running component on this host from
-    starting again after a stop.
-
-    During a run, a certificate blocks only once it has expired. Components that are not running
-    are left out, because refusing to start them would only prolong their downtime.
-    """
-    down = {
-        installed.component for installed in host.installed if installed.state not in ("", "up")
-    }
-    running = replace(
+def running_components(host: Host) -> Host:
+    """Return a host without the startup problems of its components that are not running. Refusing
+    to start those would only prolong their downtime."""
+    down = {each.component for each in host.installed if each.state not in ("", "up")}
+    if "etcd" in down:
+        etcd = replace(host.component("etcd"), flags=(), settings=None)
+        installed = tuple(etcd if each.component == "etcd" else each for each in host.installed)
+        host = replace(host, installed=installed, has_v2_data=False)
+    return replace(
         host,
         certificates=tuple(c for c in host.certificates if c.component not in down),
         missing={path: by for path, by in host.missing.items() if by not in down},
         startup_problems=tuple(p for p in host.startup_problems if p.component not in down),
         kubelet_identity=None if "kubelet" in down else host.kubelet_identity,
     )
+
+
+def without_expiry_margin(config: Config) -> Config:
+    """Return a configuration with which a certificate is reported only once it has expired."""
+    limits = replace(config.policy.limits, certificate_days=0.0, certificate_renewal_days=0.0)
+    return replace(config, policy=replace(config.policy, limits=limits))
+
+
+def restart_blockers(
+    host: Host, state: ClusterState, target: Target, config: Config
+) -> tuple[Finding, ...]:
+    """Return findings for the problems that would prevent a running component on this host from
+    starting again after a stop."""
     # Other hosts contribute only the authorities of their API servers.
     others = (
         Host(name=h.name, address=h.address, api_server_trust=h.api_server_trust)
         for h in state.hosts
         if h.api_server_trust and h.name != host.name
     )
-    limits = replace(config.policy.limits, certificate_days=0.0, certificate_renewal_days=0.0)
     # Other nodes matter only by their versions, which decide whether this host's node is upgraded.
     by_version = {n.kubelet: n for n in state.nodes}
     nodes = (*by_version.values(), *filter(None, [state.node_on(host.name)]))
     facts = Facts(
-        state=replace(state, hosts=(running, *others), nodes=nodes),
+        state=replace(state, hosts=(running_components(host), *others), nodes=nodes),
         target=target,
-        config=replace(config, policy=replace(config.policy, limits=limits)),
+        config=without_expiry_margin(config),
     )
-    checks = [files, certificates, node_names, mutual_trust, host_requirements, manifest_edits]
-    if "etcd" not in down:
-        checks += [setting_sources, data_directory, v2_store]
+    checks = [
+        files,
+        certificates,
+        node_names,
+        mutual_trust,
+        host_requirements,
+        manifest_edits,
+        setting_sources,
+        data_directory,
+        v2_store,
+    ]
     return tuple(f for each in checks for f in each(facts) if f.severity is Severity.BLOCKER)

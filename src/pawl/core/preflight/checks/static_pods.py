@@ -7,13 +7,13 @@ from collections.abc import Iterator
 from pawl.core.model.facts.flags import name_of
 from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.version import Version, minor_of
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules import etcd
 from pawl.core.rules.graceful_stop import managed_flags
 from pawl.core.rules.kubeadm_manifests import manual_flags
 
 
-@check()
+@check(Exempt.CAN_WAIT)
 def unknown_to_kubeadm(facts: Facts) -> Iterator[Finding]:
     """Report, in a single finding, the flags that a manual `kubeadm upgrade` would drop.
 

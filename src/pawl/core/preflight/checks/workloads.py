@@ -10,12 +10,12 @@ from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, workloads_of
 from pawl.core.model.findings import Code, Finding, finding
-from pawl.core.preflight.checks.facts import Facts, check
+from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules import interrupted
 from pawl.core.rules.add_ons import add_ons_in_scope
 
 
-@check()
+@check(Exempt.IN_PLANNER)
 def workloads_read(facts: Facts) -> Iterator[Finding]:
     """Report the resources that the workload analysis could not read.
 
@@ -39,7 +39,7 @@ def workloads_read(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check()
+@check(Exempt.IN_PLANNER)
 def obstacles(facts: Facts) -> Iterator[Finding]:
     """Report the obstacles to the drains. A degraded workload blocks the plan only if it is an
     add-on that kubeadm upgrades."""
