@@ -25,7 +25,7 @@ from pawl.core.engine.run_journal import read_run_outline
 from pawl.core.model.actions.action import is_unread
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.plan import Origin, Plan, Target
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.run_state import ENDED, resume_command
@@ -108,7 +108,9 @@ async def find_rollback(
     if selection.plan:
         cluster.journal.save_plan(selection.plan)
     elif not selection.restore and (view := history.unfinished):
-        reason = f"PAWL-P008 There is nothing to roll back, but run {view.run} is unfinished."
+        reason = (
+            f"{Code.NO_ROLLBACK} There is nothing to roll back, but run {view.run} is unfinished."
+        )
         remedy = f"To end it and revert its temporary changes:\n    pawl runs abort {view.run}"
         if view.is_rollback:
             remedy = f"To complete it:\n    {resume_command(view.run)}"
@@ -123,7 +125,9 @@ def _require_no_interrupted_repair(cluster: Cluster) -> None:
     for run, plan in islice(recent_runs(cluster.journal), 1):
         outcome = read_run_outline(cluster.journal, run).outcome
         if plan.replaces_without_api and outcome not in (*ENDED, "failed"):
-            reason = "PAWL-P008 The repair of a machine group is unfinished. To continue it:"
+            reason = (
+                f"{Code.NO_ROLLBACK} The repair of a machine group is unfinished. To continue it:"
+            )
             raise Refused([f"{reason}\n    {resume_command(run)}"])
 
 
@@ -155,8 +159,9 @@ async def select_rollback(
             explicit = replace(explicit, etcd=target.etcd)
         if not (is_preview or _is_unambiguous(cluster, state, target, record)):
             reason = (
-                "PAWL-P008 This journal has no unfinished upgrade that explains the cluster's "
-                "versions, so --yes needs --to or a run ID. To preview the likely target:\n    "
+                f"{Code.NO_ROLLBACK} This journal has no unfinished upgrade that explains the "
+                "cluster's versions, so --yes needs --to or a run ID. To preview the likely "
+                "target:\n    "
             )
             raise Refused([reason + explicit.command])
     origin = Origin(run=run, plan=record.plan if record else "", snapshot=request.snapshot)
@@ -174,7 +179,7 @@ async def select_rollback(
             return replace(selection, plan=found)
         if not request.kubernetes and (failure := rehearsal_blocker(cluster, state, target, run)):
             remedy = f"To attempt it regardless:\n    pawl rollback --to {target.kubernetes}"
-            raise Refused([f"PAWL-P008 {failure} {remedy}"])
+            raise Refused([f"{Code.NO_ROLLBACK} {failure} {remedy}"])
         target = _without_reached_parts(target, history, run)
         warnings = [*_history_warnings(cluster, history, target, reverted)]
         plan = await plan_for_target(
@@ -191,14 +196,14 @@ def _history_warnings(
     """Yield the warnings that depend on the records and the journal, which the planner lacks."""
     for key in history.stored.damaged:
         message = "is not a valid record, so pawl ignores it."
-        yield finding("B009", key, message, "Check the target versions.", warn=True)
+        yield finding(Code.NO_UPGRADE_RECORD, key, message)
     has_minor_upgrade = any(r.kubernetes and r.kubernetes.is_minor_upgrade for r in reverted)
     if reverted and not has_minor_upgrade and reverts_finalization(history.state, target):
         yield unknown_history(Version.parse(target.kubernetes))
     for run in dict.fromkeys(record.run for record in reverted):
         if failure := rehearsal_blocker(cluster, history.state, target, run):
             remedy = "If the old version fails, upgrade again or restore an etcd snapshot."
-            yield finding("C029", "rehearsal", failure, remedy, warn=True)
+            yield finding(Code.BEST_EFFORT_ROLLBACK, "rehearsal", failure, remedy)
 
 
 def _require_reached(selection: RollbackSelection) -> None:
@@ -206,10 +211,15 @@ def _require_reached(selection: RollbackSelection) -> None:
     component, or skips a node."""
     target, state = selection.target, selection.state
     if not (selection.run or target.kubernetes or target.etcd):
-        reason = "PAWL-P008 pawl has no record of a previous version. Pass --to or --etcd."
+        reason = (
+            f"{Code.NO_ROLLBACK} pawl has no record of a previous version. Pass --to or --etcd."
+        )
         raise Refused([reason])
     if (target.includes("control-plane") or target.includes("controllers")) and has_outage(state):
-        reason = "PAWL-P008 There is nothing to roll back, but the control plane is not healthy."
+        reason = (
+            f"{Code.NO_ROLLBACK} There is nothing to roll back, but the control plane is not "
+            "healthy."
+        )
         raise Refused([reason, *manual_repair.instructions(state, target)])
     if not (target.kubernetes and target.includes("nodes")):
         return
@@ -222,9 +232,9 @@ def _require_reached(selection: RollbackSelection) -> None:
     ]
     if skipped:
         reason = (
-            f"PAWL-P008 Only unavailable nodes are left to roll back to {target.kubernetes}: "
-            f"{abbreviate(skipped)}. Restore them, or remove them with `kubectl delete node`. "
-            "Then repeat this command."
+            f"{Code.NO_ROLLBACK} Only unavailable nodes are left to roll back to "
+            f"{target.kubernetes}: {abbreviate(skipped)}. Restore them, or remove them with "
+            "`kubectl delete node`. Then repeat this command."
         )
         raise Refused([reason])
 
@@ -234,7 +244,9 @@ def _validate(cluster: Cluster, history: History, request: RollbackRequest) -> N
     state, run = history.state, request.run
     if run and all(record.run != run for record in history.upgrades):
         if journal_run(cluster, run):
-            raise Refused([f"PAWL-P008 Run {run} is a rollback. To undo it, run `pawl upgrade`."])
+            raise Refused(
+                [f"{Code.NO_ROLLBACK} Run {run} is a rollback. To undo it, run `pawl upgrade`."]
+            )
         raise PawlError(f"no run {run!r}; `pawl runs` lists them")
     if is_unread(state, "nodes"):
         return  # Only a repair can be planned, and it changes no node.

@@ -17,6 +17,7 @@ from pawl.core.engine import plan_records
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import BackupRecord
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Code
 from pawl.core.model.plan import Origin, Plan, Target
 from pawl.core.model.run_state import RunState
 from pawl.core.model.upgrade_record import Part
@@ -94,8 +95,8 @@ async def prepare_restore(cluster: Cluster, state: ClusterState, origin: Origin)
     )
     if found is None or origin.snapshot not in snapshots:
         reason = (
-            f"PAWL-P008 This workstation has no snapshot from step {origin.snapshot} of the run. "
-            "To restore another file, use `pawl etcd restore`."
+            f"{Code.NO_ROLLBACK} This workstation has no snapshot from step {origin.snapshot} of "
+            "the run. To restore another file, use `pawl etcd restore`."
         )
         raise Refused([reason])
     (upgrade, view), snapshot = found, snapshots[origin.snapshot]
@@ -103,10 +104,11 @@ async def prepare_restore(cluster: Cluster, state: ClusterState, origin: Origin)
         return await _manual_restore(cluster, state, snapshot)  # Nothing can be reverted first.
     if not await plan_records.read(cluster, upgrade):  # The restore takes versions from this plan.
         reason = (
-            f"PAWL-P006 run {origin.run}: the cluster has no record that pawl started plan "
-            f"{upgrade.digest}. Either the plan is forged, or the record was lost, for example "
-            "with replaced hosts. Only if your own copy of the approved plan has this digest, run "
-            f"{plan_records.manual_record_command(cluster, upgrade)}, and then repeat this command."
+            f"{Code.UNVERIFIED_PLAN} run {origin.run}: the cluster has no record that pawl started "
+            f"plan {upgrade.digest}. Either the plan is forged, or the record was lost, for "
+            "example with replaced hosts. Only if your own copy of the approved plan has this "
+            f"digest, run {plan_records.manual_record_command(cluster, upgrade)}, and then "
+            "repeat this command."
         )
         raise Refused([reason])
     versions = restore.versions_after_restore(upgrade, state, snapshot)
@@ -140,8 +142,8 @@ def _target_before_restore(upgrade: Plan, view: RunState, state: ClusterState, s
             only += ("controllers",)
         elif min(served) < newest:  # The restored binary would reject the emulation flag.
             reason = (
-                f"PAWL-P008 The upgrade to {newest} is not finalized. Revert it first with "
-                f"`pawl rollback {view.run}`."
+                f"{Code.NO_ROLLBACK} The upgrade to {newest} is not finalized. Revert it first "
+                f"with `pawl rollback {view.run}`."
             )
             raise Refused([reason])
     previous = replace(previous_versions(records[::-1], release), templates={})

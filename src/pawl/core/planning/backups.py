@@ -13,6 +13,7 @@ from collections.abc import Collection, Sequence
 from pawl.core.model.actions import BackupEtcd, Finalization
 from pawl.core.model.actions.checkpoints import CheckpointCondition
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Code
 from pawl.core.model.plan import Phase
 from pawl.core.model.version import Version
 from pawl.core.planning.draft import FINALIZE_APPROVAL, Draft
@@ -33,7 +34,8 @@ def back_up(
     host = _snapshot_host(draft.state, prefer, avoid)
     if not host:
         draft.refuse(
-            "Cannot take a snapshot because no etcd member is healthy. Repair etcd first.", "P002"
+            "Cannot take a snapshot because no etcd member is healthy. Repair etcd first.",
+            Code.NEEDS_COMPONENT,
         )
         return
     draft.add(step, BackupEtcd(host=host), phase=phase, why=why)

@@ -12,6 +12,7 @@ from pawl.core.model.actions.maintenance import Maintenance
 from pawl.core.model.facts import machines, markers
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.facts.groups import Group, GroupRole
+from pawl.core.model.findings import Code
 from pawl.core.model.plan import Target
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Minor, Version
@@ -56,7 +57,7 @@ def reverts_finalization(state: ClusterState, target: Target) -> bool:
 def _kubernetes(draft: Draft, release: Version) -> None:
     state, base = draft.state, f"control-plane/{release}"
     if blocker := _blocker(draft, release):
-        draft.refuse(blocker, "P008")
+        draft.refuse(blocker, Code.NO_ROLLBACK)
         return
     is_finalized = reverts_finalization(state, draft.target)
     is_serving = not interrupted.out_of_service(state, draft.target)
@@ -149,7 +150,7 @@ def _nodes(draft: Draft, release: Version, *, is_serving: bool) -> None:
         draft.refuse(
             f"Node {abbreviate(unknown)} does not match any host in pawl.yaml, so its kubelet "
             f"cannot be rolled back. {unknown_host_remedy(draft.config)}",
-            "N009",
+            Code.NODE_HOST_UNKNOWN,
         )
     # A NotReady worker stalls DaemonSet rollouts and other drains, and its rollback may repair it.
     failed = {w.node for w in workers_of(draft.state) if is_serving and w.is_dead and w.problem}

@@ -22,7 +22,7 @@ from pawl.core.model.actions.checkpoints import FINAL_SOAK, CheckpointCondition,
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.facts.charts import ChartPreview
 from pawl.core.model.facts.cluster import ClusterState, Node
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.plan import Phase, Step, Target
 from pawl.core.model.rollout import (
@@ -157,7 +157,7 @@ class Draft:
         """Return the first word of the description of an in-place step for this node."""
         return "Drains" if self.drains(node) else "Cordons"
 
-    def refuse(self, problem: str, code: str = "P001") -> None:
+    def refuse(self, problem: str, code: str = Code.INVALID_TARGET) -> None:
         """Record a reason why the requested upgrade cannot be planned.
 
         Args:
@@ -277,13 +277,13 @@ class Draft:
         violations = invariants.broken_by(action, self.state)
         stopped_hosts = interrupted.out_of_service(self.state, self.target) if violations else []
         if stopped := next((host for host in stopped_hosts if host != action.location), ""):
-            self.refuse(f"{stopped} {interrupted.NEEDED} {interrupted.END_FIRST}", "P004")
+            self.refuse(f"{stopped} {interrupted.NEEDED} {interrupted.END_FIRST}", Code.UNSAFE_STEP)
             return
         for violation in violations:
             self.refuse(
                 f"Step {step_id} is unsafe: {violation} Check the components with `pawl status`, "
                 "then repair or upgrade the affected ones first.",
-                "P004",
+                Code.UNSAFE_STEP,
             )
 
     def _assert_approved(self, step_id: str, before: ClusterState) -> None:
@@ -297,7 +297,7 @@ class Draft:
                     f"Step {step_id} would commit the cluster to version {minor} before its "
                     "approval. Check the components with `pawl status`, and repair those that "
                     "are down.",
-                    "P004",
+                    Code.UNSAFE_STEP,
                 )
 
     def _write_manifest(self, action: AnyAction) -> None:

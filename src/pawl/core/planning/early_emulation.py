@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pawl.core.model.actions import CheckNodeHealth
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Finding, finding
+from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.plan import Target
 from pawl.core.model.version import Version
 from pawl.core.planning.api_server_stops import in_upgrade_order
@@ -25,7 +25,6 @@ from pawl.core.rules import rollback_limits, skew
 SOAK_SECONDS = 60.0
 """Longer than the 50 s after which a silent kubelet is NotReady (--node-monitor-grace-period)."""
 PURPOSE = "To restore the old behavior without a drain, outside the version skew policy"
-DRAINS_MAY_FAIL = "PAWL-B012"
 
 
 def _obstacle(state: ClusterState, release: Version) -> str | None:
@@ -59,7 +58,7 @@ def plan_early_emulation(draft: Draft, release: Version) -> None:
     """Add the steps that revert the controllers and let each API server emulate `release`."""
     state, base, old = draft.state, f"control-plane/{release}", release.minor_line
     if obstacle := _obstacle(state, release):
-        draft.refuse(f"{obstacle} Run the rollback without --emulate.", "P008")
+        draft.refuse(f"{obstacle} Run the rollback without --emulate.", Code.NO_ROLLBACK)
         return
     served = rollback_limits.served_minors(state)
     servers = [a for a in in_upgrade_order(state) if served.get(a.host, old) > old]
@@ -86,19 +85,18 @@ def warnings(draft: Draft, state: ClusterState) -> Iterator[Finding]:
     target = draft.target
     if target.emulate and (names := skew.nodes_ahead_of_emulation(draft.state)):
         yield finding(
-            "B011",
+            Code.NODES_STAY_NEWER,
             "nodes",
             f"{len(names)} will be newer than the emulated version, which the version skew policy "
             "does not allow. A kubelet or kube-proxy that needs a new API can fail. The versions "
             "with which this state was tested are listed in docs/reference/support.md.",
             next_steps(draft.state),
-            warn=True,
         )
     obstacles = draft.moves.obstacles if draft.moves else ()
     codes = sorted({obstacle.code for obstacle in obstacles if obstacle.is_blocking})
     if codes and is_available(state, target):
         message = f"may not work before the control plane is rolled back ({', '.join(codes)})."
-        yield finding("B012", "drains", message, f"Run `{command(target)}` first.", warn=True)
+        yield finding(Code.DRAINS_MAY_FAIL, "drains", message, f"Run `{command(target)}` first.")
 
 
 def next_steps(state: ClusterState) -> str:

@@ -35,6 +35,7 @@ from pawl.core.model.facts import etcd_flags, machines, stacked
 from pawl.core.model.facts.cluster import ClusterState, EtcdMember
 from pawl.core.model.facts.etcd_settings import CONFIG_FILE
 from pawl.core.model.facts.flags import parse_bool
+from pawl.core.model.findings import Code
 from pawl.core.model.plan import Phase
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.planning import groups
@@ -101,7 +102,7 @@ def plan_etcd(draft: Draft) -> None:
         draft.refuse(
             "Cannot determine the version of any etcd member. Fix the errors that `pawl status` "
             "reports first.",
-            "P002",
+            Code.NEEDS_COMPONENT,
         )
         return
     highest, lowest = max(versions), min(versions)
@@ -323,7 +324,7 @@ def _hop(draft: Draft, target: Version) -> None:
         draft.refuse(
             f"Upgrading to etcd {target.minor_line} requires every member to run {floor.at_least} "
             f"or newer, but the version of {', '.join(unknown)} is unknown. Start it first.",
-            "P002",
+            Code.NEEDS_COMPONENT,
         )
     _stage_and_back_up(draft, todo, target)
     # The cluster version rises with the last of these members, which need not be the leader.
@@ -464,7 +465,7 @@ def undo_downgrade(draft: Draft) -> None:
 def _downgrade(draft: Draft, target: Version, highest: Version) -> None:
     """Plan an online etcd downgrade by one minor version, or refuse if etcd does not support it."""
     if blocker := etcd.downgrade_blocker(highest.minor_line, target):
-        draft.refuse(blocker, "P005")
+        draft.refuse(blocker, Code.NO_DOWNGRADE)
         return
     state = draft.state
     todo = _members_not_at(state, target)
@@ -501,5 +502,5 @@ def _require_downgrade_flag(draft: Draft, host: str) -> None:
     draft.refuse(
         f"etcd 3.4 needs {flag} to read the data of 3.5, and pawl cannot set it on {host}. "
         f"{remedy}, then plan again. etcd 3.5 ignores that setting.",
-        "P005",
+        Code.NO_DOWNGRADE,
     )

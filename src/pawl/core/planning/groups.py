@@ -15,6 +15,7 @@ from pawl.core.model.actions.maintenance import NO_MAINTENANCE
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine
+from pawl.core.model.findings import Code
 from pawl.core.model.plan import Phase
 from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.add_ons import with_version
@@ -131,7 +132,7 @@ def publish(draft: Draft, group: Group, target: Version, source: str = "") -> No
             f"Group {group.name} must run {target} before {final}, but pawl cannot set the "
             "version of its template. Set the group's `terraform.variable` or `publish`, or plan "
             f"the upgrade to {target} first.",
-            "G012",
+            Code.TEMPLATE_SKIPS_VERSION,
         )
     others = (v for v in _versions(draft, group) if v != target)
     action = PublishTemplate(

@@ -24,7 +24,7 @@ from pawl.core.model.conditions import Holds
 from pawl.core.model.facts import flags, machines, stacked
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine
-from pawl.core.model.findings import Finding, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plan import Phase, Plan, Target
 from pawl.core.model.upgrade_record import PreviousVersions
 from pawl.core.model.version import Minor, Version, minor_of
@@ -172,7 +172,7 @@ def add_machine_repairs(draft: Draft) -> None:
                 f"The cluster has run {newest}, and pawl rolls back only one minor version. "
                 f"Pass --to {newest + -1}. First delete any machine that runs {version}, after "
                 f"setting the template of group {group.name} to {newest + -1}.",
-                "P008",
+                Code.NO_ROLLBACK,
             )
         if quorum.has_quorum(state):
             phase = _phase(group.role)
@@ -311,7 +311,7 @@ def warnings(state: ClusterState, actions: Sequence[Action]) -> list[Finding]:
         subject = Subject(
             it.component if isinstance(it, RepairComponent) else it.role, host=it.host
         )
-        found.append(finding("B020", subject, message, remedy, warn=True))
+        found.append(finding(Code.COMPONENT_REPAIRED, subject, message, remedy))
     return found
 
 
@@ -331,8 +331,10 @@ def repair_blockers(state: ClusterState, plan: Plan) -> list[Finding]:
             )
             if group and not isinstance(etcd := runs_no_etcd(state, group, group.active), Holds):
                 advice = "Waive this finding only if etcd is healthy, and runs on other machines."
-                found.append(finding("G017", f"group {it.group}", etcd.reason, advice))
-        found.append(finding("B022", f"machine {it.machine}", message, remedy))
+                found.append(
+                    finding(Code.GROUP_MAY_RUN_ETCD, f"group {it.group}", etcd.reason, advice)
+                )
+        found.append(finding(Code.DELETION_WITHOUT_API, f"machine {it.machine}", message, remedy))
     return found
 
 

@@ -35,6 +35,7 @@ from pawl.core.model.events import (
     recoveries,
 )
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Trait
 from pawl.core.model.holder import describe_holder
 from pawl.core.model.outages import Recovery
 from pawl.core.model.plan import Plan
@@ -77,9 +78,6 @@ from pawl.core.rules.pool_sizes import shrunken_pools
 from pawl.core.scheduling.predict import busy_seconds, schedule
 from pawl.core.verify.analysis.pack import final_outcomes
 
-ROLLBACK_LIMITS = ("PAWL-C005", "PAWL-C029")
-"""The codes of the plan warnings that a rollback is only best-effort. The report of the run repeats
-these warnings."""
 BASELINE_SECONDS = 600.0
 """Length of the period before a run's first change that is used as the latency baseline."""
 
@@ -296,7 +294,7 @@ def build(
             *inventory_notes,
             *pod_network_notes(run_events),
             *filter(None, [summarize_drains(drains)]),
-            *(f"{f.subject}: {f.message}" for f in plan.findings if f.code in ROLLBACK_LIMITS),
+            *(f"{f.subject}: {f.message}" for f in plan.findings if f.has(Trait.LIMITS_ROLLBACK)),
             *(_rollback_note(events) if outcome != "done" else []),
         ),
         drained=drains,

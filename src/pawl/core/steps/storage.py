@@ -6,10 +6,11 @@ from collections.abc import Sequence
 
 from pawl.core.drain.execution.node_markers import observe_nodes
 from pawl.core.drain.execution.pending_drain import PendingDrain
-from pawl.core.drain.planning.replicated_storage import UNHEALTHY, last_replicas
+from pawl.core.drain.planning.replicated_storage import last_replicas
 from pawl.core.engine.context import Context
 from pawl.core.model.events import Milestone
 from pawl.core.model.facts.markers import is_cordoned_by_pawl
+from pawl.core.model.findings import Code
 from pawl.core.model.kube.storage import StorageItem
 from pawl.core.model.outages import Regression
 from pawl.core.model.run_state import UNHEALTHY_STORAGE
@@ -41,7 +42,7 @@ async def unhealthy_replicas(drain: PendingDrain) -> list[Regression]:
         if problems := _problems(ctx, name, storage, drain.first_storage):
             return problems
     admitted.add(name)
-    if storage or any(f.code == UNHEALTHY for f in ctx.plan.findings):
+    if storage or any(f.code == Code.STORAGE_UNHEALTHY for f in ctx.plan.findings):
         value = "\n".join(sorted({i.subject for i in storage if i.state}))
         ctx.record(Milestone(step=ctx.step.id, name=UNHEALTHY_STORAGE, value=value, **ctx.stamp()))
     return []
@@ -57,7 +58,7 @@ def _problems(
     unhealthy = [i for i in storage if i.state]
     recorded = (s.milestones.get(UNHEALTHY_STORAGE) for s in ctx.view().steps.values())
     earlier = [value.splitlines() for value in recorded if value is not None]
-    known = {f.subject for f in ctx.plan.findings if f.code == UNHEALTHY}
+    known = {f.subject for f in ctx.plan.findings if f.code == Code.STORAGE_UNHEALTHY}
     known = known.intersection(*earlier)
     last = {i.name for i in last_replicas(storage, [node])}
     found = {

@@ -10,8 +10,6 @@ from pawl.core.model.findings import Code, Severity, Subject
 from pawl.core.model.kube.storage import StorageItem
 from pawl.core.model.plural import abbreviate
 
-UNHEALTHY = Code.STORAGE_UNHEALTHY
-
 
 def last_replicas(storage: Sequence[StorageItem], nodes: Collection[str]) -> list[StorageItem]:
     """Return the replica of each volume that is up to date on only one node, among `nodes`."""

@@ -29,6 +29,7 @@ from pawl.core.model.actions import UpgradeApiServer
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import BackupRecord
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Code
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version
@@ -219,8 +220,8 @@ def members_of(
     if unknown := [m.name for m in listed if state.host(m.host) is None]:
         raise Refused(
             [
-                f"PAWL-P009 etcd member {name} runs on no host in pawl.yaml. {_ADD_HOST} If it is "
-                "permanently gone, remove the member with `etcdctl member remove`."
+                f"{Code.NO_RESTORE} etcd member {name} runs on no host in pawl.yaml. {_ADD_HOST} "
+                "If it is permanently gone, remove the member with `etcdctl member remove`."
                 for name in unknown
             ]
         )
@@ -254,8 +255,8 @@ def _member(
     if problem:
         raise Refused(
             [
-                f"PAWL-P009 pawl cannot restore etcd on {host}: {problem}. Correct the member's "
-                "settings, or restore it manually with `etcdutl snapshot restore`."
+                f"{Code.NO_RESTORE} pawl cannot restore etcd on {host}: {problem}. Correct the "
+                "member's settings, or restore it manually with `etcdutl snapshot restore`."
             ]
         )
     return Member(
