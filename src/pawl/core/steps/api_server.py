@@ -37,6 +37,10 @@ COMPONENT = "kube-apiserver"
 RESTART_AFTER_SECONDS = 15.0
 """The seconds for which a fault elsewhere must last before pawl starts an API server that it has
 just stopped. A restart takes about as long, so it would not help during a shorter fault."""
+FILE_CHECK_SECONDS = 20.0
+"""The seconds (the kubelet's fileCheckFrequency) that pawl waits for a new kubelet to restart a
+static pod. A pod that has not been restarted by then keeps running, as happens in a patch upgrade.
+"""
 
 
 @performs(UpgradeApiServer)
@@ -343,6 +347,8 @@ async def enter_balancer(ctx: Context, host: str) -> None:
 async def _join(ctx: Context, balancer: Balancer, entry: BalancerMember, ready: Condition) -> None:
     """Enable a server in the load balancer once it is ready, and wait for its health check."""
     host = entry.host
+    if entry.admin != "ready":
+        await _wait_for_restart_by_kubelet(ctx, host)
     await ctx.until(ready, seconds=ctx.timeouts.apiserver_ready, parts=SERVING)
     if entry.admin != "ready":
         async with ctx.effect("enable-balancer", host) as epoch:
@@ -362,3 +368,30 @@ async def _join(ctx: Context, balancer: Balancer, entry: BalancerMember, ready: 
         every=times.poll_interval,
         parts=SERVING,
     )
+
+
+async def _wait_for_restart_by_kubelet(ctx: Context, host: str) -> None:
+    """Give a kubelet that has just started the time to restart the host's drained API server.
+
+    The wait ends early if the other API servers cannot serve without this one.
+    """
+
+    def reason(state: ClusterState) -> str | None:
+        server = state.installed(host, COMPONENT)
+        is_new = health.uptime(state, host, "kubelet") < FILE_CHECK_SECONDS
+        if is_new and server.pod and server.up and not serving_blocker(host, state):
+            return pending_restart_reason(host, COMPONENT, state)
+        return None
+
+    async def pending() -> str | None:
+        return reason(await ctx.observe(host, parts=SERVING))
+
+    if reason(ctx.state):
+        await ctx.poll(pending, FILE_CHECK_SECONDS)
+
+
+def pending_restart_reason(host: str, name: str, state: ClusterState) -> str | None:
+    """Return a reason to wait if a static pod is older than its kubelet, or None."""
+    if state.installed(host, name).since < state.installed(host, "kubelet").since:
+        return f"the kubelet on {host} may still restart {name}."
+    return None

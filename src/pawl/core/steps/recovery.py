@@ -42,7 +42,6 @@ from pawl.core.steps import (
     node_checks,
     nodes,
     startup_failure,
-    static_pods,
 )
 from pawl.core.steps.executors import perform
 from pawl.core.steps.groups.control import restore_groups
@@ -132,7 +131,7 @@ async def _return_to_service(ctx: Context, outage: OutOfService) -> None:
         condition = partial(health.unready_reason, outage.host, "etcd", "")
         await ctx.until(condition, outage.host, seconds=seconds, parts=etcd_health.ETCD)
     elif outage.component == api_server.COMPONENT:
-        await static_pods.wait_for_api_server_restart(ctx, outage.host)
+        await ctx.observe(outage.host, parts=HOSTS_ONLY)  # Its kubelet may have just restarted.
         await api_server.enter_balancer(ctx, outage.host)
 
 

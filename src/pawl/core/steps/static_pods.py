@@ -27,7 +27,7 @@ from pawl.core.steps.component import (
     start_failure_check,
     stop,
 )
-from pawl.core.steps.control_plane_checks import SERVING, serving_blocker
+from pawl.core.steps.control_plane_checks import SERVING
 from pawl.core.steps.reachability import wait_for_host
 
 PARTS: frozenset[StatePart] = SERVING | etcd_health.ETCD
@@ -39,10 +39,6 @@ _HEALTH_PARTS: dict[str, frozenset[StatePart]] = {
 DRAINED_WAIT_SECONDS = 5.0
 """The seconds for which a step waits for etcd with its API server out of service. This outlasts a
 leader election."""
-FILE_CHECK_SECONDS = 20.0
-"""The seconds (the kubelet's fileCheckFrequency) that pawl waits for a new kubelet to restart a
-static pod. A pod that has not been restarted by then keeps running, as happens in a patch upgrade.
-"""
 MIRROR_POD_SECONDS = 100.0
 """The longest wait for a mirror pod's status. The kubelet syncs each pod every 60 to 90 seconds."""
 
@@ -183,8 +179,8 @@ async def rejoin(ctx: Context, host: str, pods: Collection[str], times: int = 3)
             it = found.component(component)
             if it.state != "up":
                 return f"{component} on {host} is {it.state or 'gone'}."
-            reason = _pending_restart_reason(host, component, state)
-            if reason and ctx.now() - began < FILE_CHECK_SECONDS:
+            reason = api_server.pending_restart_reason(host, component, state)
+            if reason and ctx.now() - began < api_server.FILE_CHECK_SECONDS:
                 return reason
         return unhealthy_reason(host, [c for c in pods if c not in CONTROLLERS], state)
 
@@ -213,29 +209,6 @@ async def rejoin(ctx: Context, host: str, pods: Collection[str], times: int = 3)
         await etcd_health.wait_until_caught_up(ctx, host)
     if api_server.COMPONENT in pods:
         await api_server.enter_balancer(ctx, host)
-
-
-async def wait_for_api_server_restart(ctx: Context, host: str) -> None:
-    """Give a kubelet that started after the host's drained API server the time to restart it.
-
-    The wait ends early if the other API servers cannot serve without this one.
-    """
-
-    async def pending() -> str | None:
-        state = await ctx.observe(host, parts=SERVING)
-        server = state.installed(host, api_server.COMPONENT)
-        if server.pod and server.up and not serving_blocker(host, state):
-            return _pending_restart_reason(host, api_server.COMPONENT, state)
-        return None
-
-    await ctx.poll(pending, FILE_CHECK_SECONDS)
-
-
-def _pending_restart_reason(host: str, name: str, state: ClusterState) -> str | None:
-    """Return a reason to wait if a static pod is older than its kubelet, or None."""
-    if state.installed(host, name).since < state.installed(host, "kubelet").since:
-        return f"the kubelet on {host} may still restart {name}."
-    return None
 
 
 def unhealthy_reason(host: str, pods: Collection[str], state: ClusterState) -> str | None:
