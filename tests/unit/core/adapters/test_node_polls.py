@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+import anyio
 import msgspec
 
-from pawl.core.adapters.kube.nodes import NodeReader
+from pawl.core.adapters.kube.nodes import MAX_SILENCE_SECONDS, NodeReader
 from pawl.core.adapters.kube.watch_cache import WatchCache
 from pawl.core.model.kube.api_objects import NodeMetaPart, NodePart
 from pawl.core.model.kube.kinds import PATHS
@@ -58,3 +59,21 @@ async def test_poll_follows_the_watch_but_never_returns_to_an_earlier_state() ->
     assert await requests([]) == ["a", "list"]
     client.followed.mark_stale(PATH)
     assert await requests([]) == ["list"]
+
+
+@virtual
+async def test_poll_lists_the_nodes_while_the_watch_is_silent() -> None:
+    client: Any = Client()
+    reader = NodeReader(client)
+    client.write("a", "1")
+    await reader.poll(None)
+    await anyio.sleep(MAX_SILENCE_SECONDS)
+    client.followed.mark_current(PATH)  # A bookmark has arrived.
+    await anyio.sleep(MAX_SILENCE_SECONDS - 1)
+    await reader.poll([])
+    assert client.requests == ["list"]
+
+    client.write("a", "2", is_watched=False)
+    await anyio.sleep(2)
+    assert await reader.poll([]) == await reader.poll([]) == [client.nodes["a"]]
+    assert client.requests.count("list") == 2

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 
+import anyio
+
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.paths import segment
 from pawl.core.model.kube.api_objects import NodePart
@@ -12,6 +14,9 @@ from pawl.core.model.kube.kinds import PATHS
 
 MAX_GETS = 50
 """The most nodes that one poll requests individually. It lists all nodes if more have changed."""
+MAX_SILENCE_SECONDS = 10.0
+"""The seconds after which a poll lists the nodes, if their watch is silent. A hung watch looks like
+a quiet one. In a large cluster, where a list is expensive, some node changes more often."""
 
 
 class NodeReader:
@@ -20,9 +25,12 @@ class NodeReader:
     def __init__(self, client: KubeClient) -> None:
         self._client = client
         self._known: dict[str, NodePart] = {}
+        self._listed_at = float("-inf")
 
     async def list_all(self) -> list[NodePart]:
+        began = anyio.current_time()
         nodes = await self._client.list_all(PATHS["Node"], NodePart)
+        self._listed_at = began
         self._known = {node.metadata.name: node for node in nodes}
         return nodes
 
@@ -41,6 +49,9 @@ class NodeReader:
         """
         watched = self._client.followed.versions(PATHS["Node"])
         if names is None or not watched:
+            return await self.list_all()
+        confirmed_at = max(self._listed_at, self._client.followed.received_at(PATHS["Node"]))
+        if anyio.current_time() - confirmed_at > MAX_SILENCE_SECONDS:
             return await self.list_all()
         known = {f"/{name}": node.metadata.resource_version for name, node in self._known.items()}
         due = {key.removeprefix("/") for key, _ in known.items() ^ watched.items()}.union(names)

@@ -49,6 +49,7 @@ class _CachedList:
     def __init__(self) -> None:
         self.settled = anyio.Event()
         self.current = False
+        self.received_at = float("-inf")
         self.refused: Exception | None = None
         self.objects: dict[str, bytes] = {}
         self.versions: dict[str, str] = {}
@@ -75,6 +76,7 @@ class WatchCache:
         before."""
         found = self._lists[path]
         was_current, found.current, found.refused = found.current, True, None
+        found.received_at = anyio.current_time()
         found.settled.set()
         return not was_current
 
@@ -92,6 +94,10 @@ class WatchCache:
         """Return the resource versions by "namespace/name", or None if the list is not current."""
         found = self._lists.get(path)
         return found.versions if found and found.current else None
+
+    def received_at(self, path: str) -> float:
+        """Return the time of the last list, event or bookmark of a watched path."""
+        return self._lists[path].received_at
 
     def mark_stale(self, path: str, refused: Exception | None = None) -> None:
         """Mark a cached Kubernetes list as stale because its watch has failed.

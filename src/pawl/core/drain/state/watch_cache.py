@@ -38,6 +38,8 @@ other, so their API requests would otherwise grow with the square of their numbe
 RECHECK_UNWATCHED, RECHECK = 1.0, 15.0
 """The maximum seconds that a task waits for a watch event before it checks the cluster again. The
 first value applies while a watch is failing, and the second while all watches work."""
+FIRST_EVENT_SECONDS = 60.0
+"""The longest wait for the watches to start. A drain also works without them, by polling."""
 EventFilter = Callable[[WatchEvent], bool]
 Observer = Callable[[WatchedObject | None, WatchedObject | None], None]
 """Receives the old and the new state of an object. Both are None if a watch's status changed."""
@@ -116,7 +118,9 @@ class WatchCache:
             self._draining.set()
             for what in (kind for kind in DRAIN_KINDS if kind in self._listed):
                 self._notify(Listed(what=what, items=tuple(self._objects[what].values())))
-        await self._first_event.wait()
+        with anyio.move_on_after(FIRST_EVENT_SECONDS):
+            await self._first_event.wait()
+        self._first_event.set()
 
     @property
     def incomplete_reason(self) -> str | None:
