@@ -11,7 +11,7 @@ from pawl.core.model.plan import Target
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Version
 from pawl.core.planning.repair import can_repair
-from pawl.core.rules import health, outages, quorum
+from pawl.core.rules import health, outages
 from pawl.core.rules.excluded_workers import Exclusion
 
 
@@ -77,14 +77,15 @@ def _lost_host(host: Host, state: ClusterState) -> str:
         return f"{name} is running, but is unreachable over SSH. Restore SSH access to it."
     member, node = state.member(name), state.node_on(name)
     steps = ["Power it off permanently, because it must not return with the new version."]
-    if member and quorum.has_quorum(state):
+    has_quorum = health.has_proven_quorum(state)
+    if member and has_quorum:
         steps.append(f"On another member, run `etcdctl member remove {member.member_id}`.")
     if node:
         steps.append(f"Run `kubectl delete node {shlex.quote(node.name)}`.")
     if "control-plane" in host.roles:
         steps.append("Remove its backend from the API load balancer.")
     steps.append("Remove it from `hosts` in pawl.yaml.")
-    if member and not quorum.has_quorum(state):
+    if member and not has_quorum:
         steps.append("etcd has no quorum, so restore a snapshot with `pawl etcd restore FILE`.")
     steps.append("Repeat this command, and add a new host after the rollback.")
     numbered = (f"    {number}. {step}" for number, step in enumerate(steps, 1))
