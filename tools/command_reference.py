@@ -31,7 +31,7 @@ Every command accepts `-v` and `-vv` for
 | --- | --- |
 | 0 | The command succeeded without warnings. |
 | 1 | There are warnings, a health check failed, an approval is missing, or the run is paused. |
-| 2 | Blockers were found or the command was refused (nothing changed), or the run was aborted. |
+| 2 | The command found blockers or was refused, possibly after a repair, or the run was aborted. |
 | 3 | Some data could not be read, so the result is incomplete. |
 | 4 | The command line or the configuration is invalid, or the run failed. |
 | 75 | Another pawl process is using this cluster. Retry later, for example after 15 seconds. |

@@ -474,7 +474,7 @@ def test_kubelet_keeps_running_while_another_process_installs_packages(node: str
         result = await run_plan(cluster, plan)
         assert result.outcome == "failed"
         assert f"unattended-upgr is installing packages on {node}." in result.why
-        assert f"Nothing was stopped on {node}" in result.why
+        assert f"This prevents a restart on {node}" in result.why
         assert cluster.world.runs(node, "kubelet")
         assert not any(n.unschedulable for n in cluster.state().nodes)
         cluster.world.later(120.0, cluster.world.installing.clear)

@@ -260,6 +260,7 @@ async def offer(
     code = await offer_rehearsal(
         configured(cluster),
         await planned(cluster),
+        "",
         requested=requested,
         prompt=None if answer is None else prompt,
         sandbox=fake.sandbox,

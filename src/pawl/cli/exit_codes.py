@@ -7,7 +7,7 @@ DONE = 0
 FINDINGS = 1
 """Exit code for warnings, a failed check, a missed availability target or a missing approval."""
 REFUSED = 2
-"""Exit code of a command that found blockers and changed nothing."""
+"""Exit code of a command that found blockers. A repair may have preceded the refusal."""
 INCOMPLETE = 3
 """Exit code when some data could not be read, so that the result may be missing problems."""
 ERROR = 4

@@ -14,6 +14,7 @@ import msgspec
 from cyclopts import Parameter
 
 from pawl.cli import exit_codes
+from pawl.cli.changes import describe_changes
 from pawl.cli.options import OUTPUT, SWITCH, ConfigFile
 from pawl.cli.tabular import document
 from pawl.core.adapters.files import write_atomic
@@ -315,7 +316,7 @@ def create_and_print(
     except Refused as refused:
         if output == "markdown":
             return _print_runbook(refused, config, from_state)
-        return print_refusal(refused, output)
+        return print_refusal(refused, output, describe_changes(None))
     except OSError as error:
         raise PawlError(f"{out or from_state}: {error.strerror}") from error
     if output == "markdown":
@@ -338,13 +339,13 @@ def _print_runbook(outcome: Plan | Refused, config: Path | None, from_state: Pat
     return refusal_code(outcome) if isinstance(outcome, Refused) else 0
 
 
-def print_refusal(refused: Refused, output: Output) -> int:
-    """Print the reasons why no upgrade plan could be created, and return the exit code."""
+def print_refusal(refused: Refused, output: Output, changes: str) -> int:
+    """Print why no plan could be created and the command's `changes`, and return the exit code."""
     if output in ("json", "yaml"):
         blockers = msgspec.to_builtins(refused.blockers)
         print(json.dumps({"refused": refused.reasons, "blockers": blockers}, indent=2))
     else:
-        print("Refused; nothing was changed. Reasons:", file=sys.stderr)
+        print(f"Refused. {changes} Reasons:", file=sys.stderr)
         merged = similar_findings.merge_reasons(refused.reasons)
         for reason in merged:
             print_error(f"  - {reason}")

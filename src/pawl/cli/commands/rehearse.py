@@ -82,6 +82,7 @@ async def rehearse_with_progress(
 async def offer_rehearsal(
     cluster: Cluster,
     plan: Plan,
+    changes: str,
     *,
     requested: bool | None,
     prompt: Callable[[str], Awaitable[bool]] | None,
@@ -90,6 +91,7 @@ async def offer_rehearsal(
     """Rehearse a plan and print the result, if an option, the policy or the operator requests it.
 
     Args:
+        changes: The sentence that describes what the command has changed so far.
         requested: The value of `--rehearse`, or None if the option was not given.
         prompt: Returns the operator's answer to a question. None if there is no operator.
 
@@ -109,7 +111,7 @@ async def offer_rehearsal(
     print(flush=True)
     if result.verdict is Verdict.PASSED:
         return exit_codes.DONE
-    print(f"Nothing was changed. {_next_step(cluster, plan, result)}")
+    print(f"{changes} {_next_step(cluster, plan, result)}")
     return exit_code(result)
 
 

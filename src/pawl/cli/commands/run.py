@@ -27,6 +27,7 @@ from pawl.app.runs.selection import (
 )
 from pawl.app.session import complete
 from pawl.cli import exit_codes
+from pawl.cli.changes import describe_changes
 from pawl.cli.command_list import add_subcommands
 from pawl.cli.identity import current_operator
 from pawl.cli.options import OUTPUT, SWITCH, ConfigFile, Output, ProgressFormat
@@ -322,7 +323,7 @@ def print_dry_run(result: DryRunResult, output: str) -> int:
         print(f"{format_duration(change.at - start):>8}  {change.verb:<18} {change.target}")
     for violation in result.violations:
         print(f"would violate: {violation}")
-    print(f"{result.ended.outcome}: {result.ended.why} Nothing was changed.")
+    print(f"{result.ended.outcome}: {result.ended.why} {describe_changes(None)}")
     return code
 
 

@@ -22,6 +22,7 @@ from pawl.app.runs.earlier_runs import (
 from pawl.app.runs.selection import plan_to_resume
 from pawl.app.session.complete import Session
 from pawl.cli import exit_codes
+from pawl.cli.changes import describe_changes
 from pawl.cli.commands import plan as plan_command
 from pawl.cli.commands.rehearse import offer_rehearsal
 from pawl.cli.commands.report import print_summary
@@ -168,8 +169,18 @@ async def _plan_and_run(
     return await _reach(goal, options, config, rehearse)
 
 
-async def _reach(goal: Goal, options: Options, config: Path | None, rehearse: bool | None) -> int:
-    """Run the plan for a goal. After a repair of the control plane, plan again."""
+async def _reach(
+    goal: Goal,
+    options: Options,
+    config: Path | None,
+    rehearse: bool | None,
+    ran: Plan | None = None,
+) -> int:
+    """Run the plan for a goal. After a repair of the control plane, plan again.
+
+    `ran` is the plan that this command has already run.
+    """
+    changes = describe_changes(ran)
     async with wiring.open_session(config, offline=True) as session:
         unfinished = _unfinished_plan(
             session, goal, may_continue=options.yes and not options.dry_run
@@ -179,7 +190,7 @@ async def _reach(goal: Goal, options: Options, config: Path | None, rehearse: bo
     try:
         plan = await plan_command.plan_live(config, goal)
     except Refused as refused:
-        return plan_command.print_refusal(refused, "text")
+        return plan_command.print_refusal(refused, "text", changes)
     if not plan_command.print_plan(plan, "text"):
         async with wiring.open_session(config, offline=True) as session:
             skips = unreported_skips(session.journal, goal, plan)
@@ -194,9 +205,10 @@ async def _reach(goal: Goal, options: Options, config: Path | None, rehearse: bo
             require_not_canceled(session.journal, goal)
         prompt = confirm if is_interactive() and not options.yes else None
         requested = False if plan.is_repair else rehearse
-        if code := await offer_rehearsal(session, plan, requested=requested, prompt=prompt):
+        code = await offer_rehearsal(session, plan, changes, requested=requested, prompt=prompt)
+        if code:
             return code
-    if not (options.yes or await _confirm_plan(plan)):
+    if not (options.yes or await _confirm_plan(plan, changes)):
         return exit_codes.FINDINGS
     points = [s.approval for s in plan.steps if s.is_finalization]
     await _approve(config, plan, "plan", *filter(None, points if options.yes else ()))
@@ -213,7 +225,7 @@ async def _run_and_report(
     if screen.result is None or not screen.result.done:
         return code
     if plan.is_repair:
-        return await _reach(goal, options, config, rehearse)
+        return await _reach(goal, options, config, rehearse, ran=plan)
     async with wiring.open_session(config, offline=True) as session:
         print_summary(report_on(session, screen.result.run))
         earlier = _print_problems(list(unaccepted_problems(session, goal)))
@@ -251,7 +263,7 @@ def _print_problems(problems: list[Problem]) -> int:
     return exit_codes.BY_RESULT[problems[0].result] if problems else exit_codes.DONE
 
 
-async def _confirm_plan(plan: Plan) -> bool:
+async def _confirm_plan(plan: Plan, changes: str) -> bool:
     """Return whether the operator confirms the plan. If not, print how to run it later."""
     verb = "Upgrade" if plan.target.kubernetes or plan.target.etcd else "Maintain"
     if not is_interactive():
@@ -259,7 +271,7 @@ async def _confirm_plan(plan: Plan) -> bool:
     elif await confirm(f"{verb} the cluster {plan.cluster}?"):
         return True
     digest = plan.digest[:12]
-    print(f"Nothing was changed. To run this plan: pawl approve {digest} && pawl run {digest}")
+    print(f"{changes} To run this plan: pawl approve {digest} && pawl run {digest}")
     return False
 
 

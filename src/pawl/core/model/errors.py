@@ -54,7 +54,7 @@ class ConfigError(PawlError):
 
 
 class Refused(PawlError):
-    """pawl refused an operation because it is unsafe. Nothing was changed.
+    """pawl refused an operation because it is unsafe. That operation has not begun.
 
     `reasons` lists every reason. The error message groups reasons that differ only by object.
     `blockers` holds the findings behind the reasons, if the planner refused.

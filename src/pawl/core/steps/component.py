@@ -336,8 +336,8 @@ async def wait_for_package_manager(ctx: Context, host: str) -> None:
     seconds = ctx.policy.recovery_timeout
     if reason := await ctx.poll(blocker, seconds, every=1.0):
         raise StepFailed(
-            f"{reason} It did not finish within {seconds:.0f} s. Nothing was stopped on {host}. "
-            "Find out why it is stuck, then run `pawl run`."
+            f"{reason} It did not finish within {seconds:.0f} s. This prevents a restart on "
+            f"{host}. Find out why it is stuck, then run `pawl run`."
         )
 
 

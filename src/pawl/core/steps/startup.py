@@ -25,7 +25,7 @@ async def require_restartable(
         reboots: Whether the hosts are about to reboot.
 
     Raises:
-        StepFailed: With every blocker. Nothing has been stopped on these hosts.
+        StepFailed: With every blocker.
     """
     state = ctx.state
     if not all(ctx.recent_reads.is_current(state.host(n), needs_startup=True) for n in names):
@@ -41,6 +41,6 @@ async def require_restartable(
     waived = {(f.code, f.subject) for f in plan.findings if f.waived}
     if blockers := [f.sentence() for f in found if (f.code, f.subject) not in waived]:
         raise StepFailed(
-            f"{' '.join(blockers)} Nothing was stopped on {', '.join(names)}. After the fix, run "
-            "`pawl run`."
+            f"{' '.join(blockers)} This prevents a restart on {', '.join(names)}. After the fix, "
+            "run `pawl run`."
         )

@@ -213,7 +213,7 @@ class HaproxyBalancer:
         ran = await self._guard.connections.run(host, argv, timeout=seconds, stdin=after)
         if ran.code != 0:
             raise StepFailed(
-                f"`haproxy -c` rejects the edit of {path} on {host}, so nothing was changed: "
+                f"`haproxy -c` rejects the edit of {path} on {host}, so pawl kept the file: "
                 f"{ran.error_line}"
             )
 

@@ -1,0 +1,14 @@
+"""The sentence with which a command that ends early reports its own changes."""
+
+from __future__ import annotations
+
+from pawl.core.model.plan import Plan
+from pawl.core.model.plural import abbreviate
+
+
+def describe_changes(ran: Plan | None) -> str:
+    """Describe the effect of a command that has run this plan, or no plan at all."""
+    if ran is None:
+        return "Nothing was changed."
+    hosts = sorted({host for step in ran.steps for host in step.action.affected_hosts})
+    return f"This command has already changed {abbreviate(hosts)} (plan {ran.digest[:12]})."
