@@ -140,7 +140,7 @@ class SimHosts(SimPort):
         unit = found.units.get(component)
         if unit is None:
             return ""
-        crash = f'"command failed" err="simulated crash of {component} {unit.version}"\n'
+        crash = f"{unit.last_error}\n"
         return f"starting {component} {unit.version}\n{crash if unit.restarts else ''}"
 
     async def file_identity(self, host: str, path: str) -> str:

@@ -44,10 +44,18 @@ class Unit:
     ready_at: float = NEVER
     grace: float | None = None
     """For a static pod, the terminationGracePeriodSeconds that it was started with."""
+    error: str = ""
+    """The last error in its log."""
+    crashed_start: float = 0.0
+    """The start time of the last process that has crashed."""
 
     @property
     def up(self) -> bool:
         return self.state == "up"
+
+    @property
+    def last_error(self) -> str:
+        return f'"command failed" err="{self.error}"' if self.error else ""
 
 
 @dataclass(frozen=True)
@@ -100,6 +108,12 @@ class SimHost:
     """The API server URL that the kubelet and each controller use."""
     certificates: dict[str, float] = field(default_factory=dict)
     """The expiry of each kubeadm-managed certificate as Unix time, by file."""
+    missing: dict[str, str] = field(default_factory=dict)
+    """The component that cannot start without each missing file."""
+    edited: dict[str, tuple[str, float]] = field(default_factory=dict)
+    """The component that needs each changed file, and the time of the change."""
+    manifest_copies: dict[str, str] = field(default_factory=dict)
+    """The version in a second manifest of each static pod. The kubelet runs that one."""
     disk_has_data: bool = True
     image_id: str = ""
     """The image ID in the mirror pod of a group's API server; "" if it has no mirror pod."""

@@ -20,6 +20,7 @@ from pawl.core.model.facts.cluster import (
     Node,
     Unread,
 )
+from pawl.core.model.facts.startup import CrashEvidence
 from pawl.core.model.facts.workloads import DisruptionBudget, Workload
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.version import Minor
@@ -28,6 +29,8 @@ from pawl.simulator.kubernetes.services import api_services
 if TYPE_CHECKING:
     from pawl.simulator.machine import SimHost
     from pawl.simulator.world import World
+
+MANIFESTS = "/etc/kubernetes/manifests"
 
 
 def snapshot(
@@ -145,20 +148,39 @@ def observe_host(world: World, name: str, clock_offset: float) -> Host:
                 pod=c in host.pods,
                 grace=host.grace.get(c),
                 logs=f"journalctl -u {c}",
+                crashed_version=u.version if c in host.pods and u.restarts else "",
+                crashed_start=u.crashed_start if c in host.pods and u.restarts else 0.0,
+                evidence=_evidence(host, c) if u.restarts > 1 or u.state == "failed" else None,
             )
             for c, u in sorted(host.units.items())
         ),
         etcd_data=_etcd_data(host),
         api_server_urls=host.api_server_urls,
         certificates=tuple(
-            Certificate(where=where, subject=f"CN={where}", not_after=end)
+            Certificate(where=where, subject=f"CN={where}", not_after=end, component=_user(where))
             for where, end in sorted(host.certificates.items())
         ),
+        missing=dict(host.missing),
+        manifests={
+            c: (f"{MANIFESTS}/{c}.yaml", f"{MANIFESTS}/{c}.yaml.bak") for c in host.manifest_copies
+        },
         disk_free={"/": host.disk_free, "/var/lib/etcd": host.disk_free},
         clock_offset=-clock_offset if abs(clock_offset) > 0 else 0.0,
         cgroup_version=2,
         kernel="6.1.0",
     )
+
+
+def _evidence(host: SimHost, component: str) -> CrashEvidence:
+    changed = {path: at for path, (owner, at) in host.edited.items() if owner == component}
+    return CrashEvidence(error=host.units[component].last_error, changed=changed)
+
+
+def _user(certificate: str) -> str:
+    """Return the component that uses one of kubeadm's certificates, or ""."""
+    if "/pki/apiserver" in certificate:
+        return "kube-apiserver"
+    return "etcd" if "/pki/etcd/" in certificate else ""
 
 
 def _etcd_data(host: SimHost) -> str | None:

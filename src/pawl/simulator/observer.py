@@ -7,7 +7,14 @@ from collections.abc import Collection, Mapping, Sequence
 from msgspec.structs import replace
 
 from pawl.core.model.errors import Unreachable
-from pawl.core.model.facts.cluster import ClusterState, EtcdMember, Host, Node, Unread
+from pawl.core.model.facts.cluster import (
+    ClusterState,
+    EtcdMember,
+    Host,
+    Node,
+    Unread,
+    with_known_evidence,
+)
 from pawl.core.ports.observer import ALL_PARTS, Sample, StatePart
 from pawl.core.ports.refresh import Reading, is_skipped, refresh
 from pawl.simulator.observe import observe_host, observe_node, snapshot
@@ -121,10 +128,13 @@ class SimObserver(SimPort):
 
 def _with_startup_facts(host: Host, known: Host | None) -> Host:
     """Return the host with the earlier values of the facts that only a full read updates."""
-    if known is None:
+    polled = with_known_evidence(host, known) if known and not known.missing else None
+    if known is None or polled is None:
         return host
     return replace(
-        host,
+        polled,
+        missing={},
+        manifests=known.manifests,
         disk_free=known.disk_free,
         certificates=known.certificates,
         awaits_reboot=known.awaits_reboot and host.awaits_reboot,

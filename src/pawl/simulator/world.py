@@ -53,6 +53,7 @@ LOAD_BALANCER = "lb-1"
 CRASH_LOOP_SECONDS = (1.5, 12.0, 32.0, 72.0, 152.0)
 """The times of a crashing static pod's first restarts. The kubelet restarts a container at once,
 and then after a back-off that starts at 10 seconds and doubles."""
+FLAP_SECONDS = 45.0
 
 
 @dataclass(frozen=True)
@@ -113,6 +114,8 @@ class World:
     crashing: set[tuple[str, str]] = field(default_factory=set)
     """The (component, version) pairs that exit right after starting. Use "component@host" to limit
     the fault to one host."""
+    flapping: set[tuple[str, str]] = field(default_factory=set)
+    """The pairs, as in `crashing`, that become ready and exit `FLAP_SECONDS` after each start."""
     never_ready: set[tuple[str, str]] = field(default_factory=set)
     releases: dict[tuple[str, str, str], FileChecksums] = field(default_factory=dict)
     """Checksums that replace the default ones of a simulated release's files, by (component,
@@ -290,7 +293,7 @@ class World:
         unit = host.units.setdefault(component, Unit())
         if unit.state in ("up", "starting"):
             return False
-        version = host.current.get(component, "")
+        version = host.manifest_copies.get(component) or host.current.get(component, "")
         if (
             component == "kubelet"
             and unit.version
@@ -304,13 +307,42 @@ class World:
         unit.state, unit.since, unit.restarts = "up", self.now, 0
         unit.ready_at = self.now + START_SECONDS.get(component, 1.0)
         refused = component == "etcd" and self.etcd.fails_to_start(host)
+        refused = refused or component in host.missing.values()
         if refused or self._is_in(self.crashing, host, component, version):
             self.crash_loop(host, component)
         elif self._is_in(self.never_ready, host, component, version):
             unit.ready_at = NEVER
         else:
             self.later(START_SECONDS.get(component, 1.0), lambda: self._came_up(host, component))
+            if self._is_in(self.flapping, host, component, version):
+                self.later(FLAP_SECONDS, partial(self.flap, host, component, unit.since))
         return True
+
+    def flap(self, host: SimHost, component: str, since: float) -> None:
+        """End the process that started at `since`, and restart it after the kubelet's back-off."""
+        unit = host.units[component]
+        is_flapping = self._is_in(self.flapping, host, component, unit.version)
+        if unit.up and unit.since == since and is_flapping:
+            self._exit(host, component)
+            back_off = min(10.0 * 2 ** (unit.restarts - 1), 300.0) if unit.restarts else 1.5
+            delay = back_off if component in host.pods else 10.0
+            self.later(delay, partial(self.retry, host, component, since))
+
+    def retry(self, host: SimHost, component: str, since: float) -> None:
+        """Restart a crashed component, as the kubelet or systemd does, and count the restart."""
+        unit = host.units[component]
+        if host.up and unit.state in ("starting", "failed") and unit.since == since:
+            restarts, unit.state = unit.restarts, "down"
+            self.start(host, component)
+            unit.restarts = restarts + 1
+
+    def _exit(self, host: SimHost, component: str) -> None:
+        self.pods.record_heartbeat(host.name)
+        unit = host.units[component]
+        unit.ready_at, unit.state, unit.crashed_start = NEVER, "starting", self.now
+        unit.error = f"simulated crash of {component} {unit.version}"
+        for path in (path for path, owner in host.missing.items() if owner == component):
+            unit.error = f"open {path}: no such file or directory"
 
     def _restart_static_pods(self, host: SimHost, since: float) -> None:
         """Restart the static pods started before `since`, as a kubelet minor upgrade does."""
@@ -330,9 +362,8 @@ class World:
 
     def crash_loop(self, host: SimHost, component: str) -> None:
         """Make a component exit after each start. systemd gives up, but the kubelet never does."""
-        self.pods.record_heartbeat(host.name)
+        self._exit(host, component)
         unit = host.units[component]
-        unit.ready_at, unit.state = NEVER, "starting"
         if component in host.pods:
             for seconds in CRASH_LOOP_SECONDS:
                 self.later(seconds, partial(self._count_restart, unit, unit.since))
@@ -352,6 +383,7 @@ class World:
     def _count_restart(self, unit: Unit, since: float) -> None:
         if unit.state == "starting" and unit.since == since:
             unit.restarts += 1
+            unit.crashed_start = self.now
 
     def _came_up(self, host: SimHost, component: str) -> None:
         if self.runs(host.name, component) and component in ("kubelet", "kube-proxy"):

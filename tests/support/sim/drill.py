@@ -133,6 +133,42 @@ class Drill:
                 self.world.excused.add(name)
                 self.world.crash_loop(host, component)
 
+    def flap(self, component: str, *hosts: str) -> None:
+        """Make the component's current version exit now, and 45 seconds after each start."""
+        for name in hosts:
+            host = self.world.hosts[name]
+            self.world.flapping.add((f"{component}@{name}", host.units[component].version))
+            self.world.excused.add(name)
+            self.world.flap(host, component, host.units[component].since)
+
+    def remove_file(self, path: str, component: str, *hosts: str) -> None:
+        """Delete a file that every version of the component needs, and kill the component."""
+        for name in hosts:
+            self.world.hosts[name].missing[path] = component
+            self.world.excused.add(name)
+            self.world.crash_loop(self.world.hosts[name], component)
+
+    def restore_file(self, path: str, *hosts: str) -> None:
+        """Restore a deleted file, and restart the kubelet. The restarts remain counted."""
+        for host in (self.world.hosts[name] for name in hosts):
+            component = host.missing.pop(path)
+            host.edited[path] = (component, self.world.now + 0.001)
+            self.world.retry(host, component, host.units[component].since)
+
+    def copy_manifest(self, component: str, name: str, selected: str) -> None:
+        """Copy a manifest to NAME.yaml.bak, which the kubelet runs, and edit the original."""
+        host = self.world.hosts[name]
+        host.manifest_copies[component] = host.current[component]
+        host.current[component] = selected
+
+    def remove_manifest_copy(self, component: str, name: str) -> None:
+        """Remove the second manifest, so that the kubelet starts the original."""
+        host = self.world.hosts[name]
+        del host.manifest_copies[component]
+        self.world.excused.add(name)
+        host.units[component].state = "down"
+        self.world.start(host, component)
+
     def once(
         self, condition: Callable[[], object], action: Callable[[], object], delay: float = 0
     ) -> None:

@@ -19,6 +19,7 @@ _NOISE = re.compile(
     r"|(?:Start|Stopp)(?:ed|ing) |Failed to start \S+\.service"  # systemd, on every restart
     r"|\S+: (?:Scheduled restart|Failed with result|Consumed|Deactivated|Start request)"
 )
+_EXIT = re.compile(r"\S+\.service: ")
 _VARYING = re.compile(r"\d+")
 _STOP = re.compile(r"^Stopping .*\.\.\.\n(?:.*\n)*?Stopped .*", re.MULTILINE)
 """Matches the log lines of a requested stop of a systemd unit. systemd logs no "Stopping" for an
@@ -41,6 +42,13 @@ def relevant_lines(log: str) -> list[str]:
     for text in reversed(errors or lines):
         distinct.setdefault(_VARYING.sub("", text), text)
     return [_shorten(single_line(text)) for text in reversed(list(distinct.values())[:MAX_LINES])]
+
+
+def last_error(log: str) -> str:
+    """Return the last of the `relevant_lines` that is the component's own error, or else the last
+    line that systemd has logged about its exit. Return "" if the log has no error."""
+    errors = [text for text in relevant_lines(log) if _ERROR.search(text)]
+    return next((text for text in reversed(errors) if not _EXIT.match(text)), "".join(errors[-1:]))
 
 
 def _shorten(text: str) -> str:

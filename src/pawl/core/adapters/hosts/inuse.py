@@ -46,6 +46,7 @@ MAX_CONCURRENT_HOSTS = 16
 _UNREADABLE = "it cannot be read"
 _ROLES = ("control-plane", "worker")
 _MAY_BE_ABSENT = ("bootstrap-kubeconfig",)
+_MANIFESTS = frozenset(f"{name}.yaml" for name in COMPONENTS)
 _PLUGIN = re.compile(r"plugins\[\d+\]\.path")
 _SKIPPED_COMPONENTS = ("etcd", "kubectl")
 """Components whose flags pawl does not read from hosts here. etcd's flags have a separate check
@@ -163,7 +164,9 @@ class _Collector:
         """Add the static pods in a directory."""
         if not self._is_new("kubelet", directory := directory.rstrip("/")):
             return
-        for path in self.read("manifests", directory, optional=True).text.splitlines():
+        paths = self.read("manifests", directory, optional=True).text.splitlines()
+        # A copy of a manifest is a finding of its own. Only the file that pawl edits counts here.
+        for path in sorted(paths, key=lambda path: posixpath.basename(path) not in _MANIFESTS):
             trees, error = self.read("text", path).documents
             # The kubelet skips a file that it cannot parse. That matters only for a component.
             if error and posixpath.splitext(posixpath.basename(path))[0] in COMPONENTS:
@@ -171,6 +174,8 @@ class _Collector:
             for node in trees:
                 self.references += documents.api_references(node, path)
                 for found in static_pod.components(node, path):
+                    if found.name in self._mounts:
+                        continue
                     self.variables += found.variables
                     self._mounts[found.name] = found.mounts
                     self._add_flags(found.flags)

@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from pawl.core.adapters.hosts import etcd_settings, hashing, unit_reader
+from pawl.core.adapters.hosts import crash_evidence, etcd_settings, hashing, unit_reader
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.adapters.hosts.runtimes import pods
@@ -29,6 +29,7 @@ from pawl.core.model.facts.cluster import (
     Host,
     Installed,
     ProcessState,
+    with_known_evidence,
 )
 from pawl.core.model.facts.etcd_settings import EtcdSettings
 from pawl.core.model.packages import upstream_version
@@ -145,10 +146,13 @@ class HostReader:
         current = await asyncio.to_thread(parse, host, out, self._layout, before, responded_at)
         current = _with_etcd_settings(current, settings)
         if known is None or not brief:
-            return await inspection.read(
-                self._connections, current, self._layout, self._timeout, self._requests[host.name]
+            connections, layout, requests = self._connections, self._layout, self._requests
+            current, needed = await inspection.read(
+                connections, current, layout, self._timeout, requests[host.name]
             )
-        installed = _with_known_containerd(current, known)
+            return await crash_evidence.read(connections, current, host.node_name, layout, needed)
+        polled = with_known_evidence(current, known)
+        installed = _with_known_containerd(polled, known) if polled else None
         if current.boot_id != known.boot_id or _etcd_changed(known, current) or installed is None:
             return await self.read(host)
         return msgspec.structs.replace(

@@ -21,7 +21,7 @@ from pathlib import Path
 
 import anyio
 
-from pawl.core.adapters.hosts import hashing, scripts, v2_store
+from pawl.core.adapters.hosts import crash_evidence, hashing, scripts, v2_store
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.remote_output import RemoteResult
 from pawl.core.adapters.hosts.responses import parsing_output_of
@@ -41,7 +41,7 @@ from pawl.core.model.text import single_line
 from pawl.core.ports.hosts import CHECK_TTL_SECONDS, OutOfServiceRecord, PlanStatus
 
 GUARD = resources.files("pawl.core.adapters.hosts").joinpath("guard.sh").read_text()
-COMPONENT_LOG = resources.files("pawl.core.adapters.hosts").joinpath("component_log.sh").read_text()
+
 RESTORES = "/var/tmp/pawl-restore-"
 INSTALL = scripts.load("install_guard")
 """A script that atomically installs pawl's fencing script (guard.sh) on a host and verifies its
@@ -100,7 +100,7 @@ class SshHosts:
         timeouts: TimeoutConfig,
         *,
         restores: str = RESTORES,
-        pod_logs: str = "/var/log/pods",
+        pod_logs: str = crash_evidence.POD_LOGS,
     ) -> None:
         """Create a client that performs operations on hosts over SSH.
 
@@ -273,12 +273,8 @@ class SshHosts:
         await self.guarded(host, epoch, "reboot", boot_id, since=checked_at_uptime)
 
     async def component_log(self, host: str, component: str) -> str:
-        if self._layout.is_pod(component):
-            node = (await self.connections.inventory.find(host)).node_name
-            source = ["pod", f"{self._pod_logs}/kube-system_{component}-{node}_", component]
-        else:
-            source = ["unit", self._layout.unit_of(component)]
-        argv = ["/bin/sh", "-c", COMPONENT_LOG, "sh", *source]
+        node = (await self.connections.inventory.find(host)).node_name
+        argv = crash_evidence.log_command(self._layout, node, component, self._pod_logs)
         return (await self.connections.query(host, argv, timeout=self.call_seconds)).out
 
     async def file_identity(self, host: str, path: str) -> str:

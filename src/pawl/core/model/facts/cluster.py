@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from msgspec.structs import force_setattr
+from msgspec.structs import force_setattr, replace
 
 from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting, Source
 from pawl.core.model.facts.fact import Fact
@@ -19,6 +19,7 @@ from pawl.core.model.facts.indexed import Indexed, indexed
 from pawl.core.model.facts.startup import (
     ApiServerTrust,
     BootProblem,
+    CrashEvidence,
     KubeletIdentity,
     StartupProblem,
 )
@@ -269,6 +270,9 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
             ignores unknown flags.
         packaged: For containerd, whether its binary is in /usr/bin, where packages install it.
         logs: The command that shows the component's log on the host.
+        crashed_version: The version of a static pod's last container that has exited.
+        crashed_start: The time at which that container started.
+        evidence: Set if the component has crashed. Polls reuse it (`with_known_evidence`).
     """
 
     component: str
@@ -291,6 +295,9 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
     by_environment: bool = False
     packaged: bool = False
     logs: str = ""
+    crashed_version: str = ""
+    crashed_start: float = 0.0
+    evidence: CrashEvidence | None = None
     settings: EtcdSettings | None = None
 
     @property
@@ -323,6 +330,11 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
     def up(self) -> bool:
         """Return whether the component runs or is starting."""
         return self.state in ("up", "starting")
+
+    @property
+    def has_crashed(self) -> bool:
+        """Return whether the host has restarted the component repeatedly, or has given up."""
+        return self.restarts > 1 or self.state == "failed"
 
     @property
     def log_hint(self) -> str:
@@ -418,6 +430,21 @@ class Host(Fact, frozen=True, kw_only=True):
         the component is not installed."""
         found = (i for i in self.installed if i.component == component)
         return next(found, Installed(component=component))
+
+
+def with_known_evidence(host: Host, known: Host) -> Host | None:
+    """Return a polled host with the crash evidence of an earlier read. Return None if a component
+    has crashed since, so that the host's files and logs must be read again."""
+    installed = []
+    for it in host.installed:
+        if it.has_crashed:
+            before = known.component(it.component)
+            if before.evidence is None or before.restarts != it.restarts:
+                return None
+            installed.append(replace(it, evidence=before.evidence))
+        else:
+            installed.append(it)
+    return replace(host, installed=tuple(installed))
 
 
 class KubeadmState(Fact, frozen=True, kw_only=True):

@@ -39,6 +39,21 @@ class StartupProblem(msgspec.Struct, frozen=True, kw_only=True):
     warning: str = ""
 
 
+class CrashEvidence(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a host has recorded about a component that fails. Times are those of the host's clock.
+
+    Attributes:
+        error: The last error in its log, redacted and escaped; "" if there is none.
+        installed_at: The time at which its version was selected, or 0 if that is unknown. For a
+            static pod, it is the last change of its manifest.
+        changed: The time of the last change of each file that it needs, if that was later.
+    """
+
+    error: str = ""
+    installed_at: float = 0.0
+    changed: dict[str, float] = {}
+
+
 BootProblemKind = Literal[
     "swap",
     "disabled",

@@ -25,6 +25,7 @@ from pawl.core.model.json_input import decode_json
 CRICTL_PRELUDE = resources.files("pawl.core.adapters.hosts").joinpath("crictl.sh").read_text()
 """The prologue of every script that calls `crictl`."""
 RUNNING = "CONTAINER_RUNNING"
+EXITED = "CONTAINER_EXITED"
 _T = TypeVar("_T")
 _POD, _CONTAINER = "io.kubernetes.pod.name", "io.kubernetes.container.name"
 
@@ -135,6 +136,10 @@ def facts_of(
     if component in placed:
         facts["state"] = "up" if running or not runtime.queried else "starting"
         facts["restarts"] = _restarts(found, placed[component])
+        exited = (c for c in found if c.state == EXITED and c.since >= placed[component])
+        if crashed := next(exited, None):
+            facts["crashed_version"] = runtime.version(crashed, image)
+            facts["crashed_start"] = crashed.since
     else:
         facts["state"] = "stopping" if running else "down"
     return facts

@@ -53,6 +53,7 @@ class Inspector:
 
     Attributes:
         mounts: Host paths by container path for a static pod; None for a systemd unit.
+        paths: The files that the component needs.
     """
 
     component: str
@@ -62,6 +63,7 @@ class Inspector:
     leaves: list[Leaf] = field(default_factory=list)
     bundles: list[tuple[str, Sequence[x509.Certificate]]] = field(default_factory=list)
     server: str | None = None
+    paths: set[str] = field(default_factory=set)
 
     def report(self, kind: ProblemKind, path: str, detail: str, warning: str = "") -> None:
         problem = StartupProblem(
@@ -81,7 +83,9 @@ class Inspector:
         if self.mounts is not None and path:
             path = to_host_path(path, self.mounts)
         file = self.files.get(mode, path)
-        if file.status == "missing":
+        if file.ok:
+            self.paths.add(path)
+        elif file.status == "missing":
             self.report("missing", path, "does not exist")
         elif file.status == "directory":
             self.report("invalid", path, "is a directory")

@@ -56,25 +56,33 @@ async def read(
     layout: LayoutConfig,
     timeout: float,
     expected: list[Request],
-) -> Host:
-    """Read the files that a host's components need at startup. Return the host's state with the
-    certificates, manifests and problems that were found. See `evaluate` for `expected`.
+) -> tuple[Host, dict[str, set[str]]]:
+    """Read the files that a host's components need at startup. See `evaluate` for `expected`.
+
+    Returns:
+        The host's state with the certificates, manifests and problems that were found, and the
+            paths of each component's files.
 
     Raises:
         Unreachable: The host did not respond, or its output is malformed.
     """
     state = await stored.read(connections, host, layout, timeout)
-    check = partial(inspect, host, layout, state=state)
+    needed: dict[str, set[str]] = {}
+    check = partial(inspect, host, layout, state=state, needed=needed)
     # The host runs openssl for each key, which takes longer than a poll on a busy host.
-    return await evaluate(connections, host.name, check, 3 * timeout, expected)
+    return await evaluate(connections, host.name, check, 3 * timeout, expected), needed
 
 
 def inspect(
-    host: Host, layout: LayoutConfig, files: HostSnapshot, state: stored.StoredState | None = None
+    host: Host,
+    layout: LayoutConfig,
+    files: HostSnapshot,
+    state: stored.StoredState | None = None,
+    needed: dict[str, set[str]] | None = None,
 ) -> Host:
     """Check the startup files that have been read from a host so far, and return the host's state
     with the results. Any other files that the check needs are queued to be read. The host's boot
-    configuration is checked too if `state` is given."""
+    configuration is checked too if `state` is given. `needed` receives each component's files."""
     settings = None
     inspectors, identity, api_trust, audit_log = [], None, None, None
     has_pods = any(installed.pod for installed in host.installed)
@@ -103,6 +111,8 @@ def inspect(
     if host.component("kube-apiserver").pod:
         inspectors.append(Inspector("kubeadm", files))
         inspectors[-1].kubeconfig(ADMIN_KUBECONFIG)
+    if needed is not None:
+        needed |= {each.component: each.paths for each in inspectors}
     problems = dict.fromkeys(problem for each in inspectors for problem in each.problems)
     missing = [p for p in problems if p.kind == "missing" and not p.warning]
     host = replace(
@@ -140,6 +150,7 @@ def _launch(inspector: Inspector, installed: Installed, layout: LayoutConfig) ->
             manifest = inspector.files.get(
                 "text", f"{layout.epoch_file}.stopped/{installed.component}/pod.yaml"
             )
+        inspector.paths.add(where)
         _check_rewrite(inspector, manifest)
         launch = of_pod(inspector, manifest)
     if installed.settings is not None:  # etcd's paths are already translated to the host

@@ -77,6 +77,7 @@ def of_unit(inspector: Inspector, name: str) -> Launch:
     unit = inspector.files.unit(name, inspector.component)
     if unit is None:
         return Launch(())
+    inspector.paths.update(path for path in unit.files if path.isprintable())
     for path in unit.required_files:
         inspector.read("path", path)
     flags = unit.flags() or _process_flags(inspector, unit)  # a wrapper script may add them

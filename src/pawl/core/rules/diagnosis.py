@@ -1,0 +1,309 @@
+"""Turns the health of the components and the findings into the causes of an incident.
+
+`pawl status`, a refusal, a pause and a failed step all begin with this diagnosis. A component that
+fails because something that it needs has failed is a consequence, and gets no advice of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from pawl.core.model.durations import format_duration
+from pawl.core.model.facts.cluster import ClusterState, Installed
+from pawl.core.model.findings import Code, Finding
+from pawl.core.model.plural import abbreviate, counted
+from pawl.core.rules import health, outages
+from pawl.core.rules.health import Health
+from pawl.core.rules.host_faults import (
+    Fault,
+    duplicate_manifest,
+    expired_certificates,
+    find_fault,
+)
+from pawl.core.rules.version_verdict import (
+    Attempt,
+    Verdict,
+    can_version_help,
+    failing_version,
+    judge_version,
+)
+
+__all__ = ["Cause", "can_version_help", "cause_of", "describe", "diagnose", "is_explained"]
+
+MAX_CAUSES = 3
+"""The number of causes that are described in full."""
+ROLLBACK = "pawl rollback"
+_VERDICTS = {"is": "is", "is-not": "is not", "may-be": "may be"}
+_SYMPTOMS = (
+    Code.STATE_UNREAD,
+    Code.COMPONENT_FAILED,
+    Code.ETCD_MEMBER_DOWN,
+    Code.API_SERVER_NOT_READY,
+    Code.CONTROLLER_UNHEALTHY,
+    Code.NODE_NOT_READY,
+)
+"""The findings that only report that something on one host does not work."""
+_CONTROL_PLANE_SYMPTOMS = (Code.TOO_FEW_API_SERVERS, Code.UNSAFE_STEP)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Cause:
+    """One reason why a component fails on one or more hosts.
+
+    Attributes:
+        summary: One sentence that names the component, its state and any known fault.
+        evidence: Sentences about its restarts, its log and the files that have changed.
+        version: Whether the component's version is the cause.
+        reason: The reason for `version`, as a clause.
+        remedy: What to do next. It ends with a colon if there is a `command`.
+        path: The file that is at fault, if any.
+        is_outage: Whether the component is down on one of the hosts now.
+        consequences: The components and findings that need no action of their own.
+    """
+
+    component: str
+    hosts: tuple[str, ...]
+    summary: str
+    evidence: tuple[str, ...] = ()
+    version: Verdict
+    reason: str
+    remedy: str
+    command: str = ""
+    path: str = ""
+    is_outage: bool = True
+    consequences: tuple[str, ...] = ()
+
+    @property
+    def verdict(self) -> str:
+        return f"The version {_VERDICTS[self.version]} the cause: {self.reason}."
+
+    @property
+    def advice(self) -> str:
+        return f"{self.remedy}\n    {self.command}" if self.command else self.remedy
+
+
+def diagnose(state: ClusterState, findings: Iterable[Finding] = ()) -> tuple[Cause, ...]:
+    """Return the causes of the failures in a cluster, each after those that it depends on.
+
+    Args:
+        state: The observed state.
+        findings: Those that the causes explain (`is_explained`) become consequences.
+    """
+    groups: dict[tuple[str, object], list[str]] = {}
+    affected: dict[str, list[str]] = {}
+    for each in _failures(state):
+        fault = _fault_of(state, each)
+        if fault is None and _is_consequence(state, each):
+            affected.setdefault(each.component, []).append(each.host)
+            continue
+        version = failing_version(state.installed(each.host, each.component))
+        key = fault or (version, can_version_help(state, each.host, each.component))
+        groups.setdefault((each.component, key), []).append(each.host)
+    causes = [*_lost_hosts(state), *_alarms(state)]
+    causes += (cause_of(state, hosts, component) for (component, _), hosts in groups.items())
+    causes.sort(key=lambda cause: _rank(state, cause))
+    if not causes:
+        return ()
+    folded = [f"{component} on {abbreviate(hosts)}" for component, hosts in affected.items()]
+    folded += sorted({f.code for f in findings if is_explained(f, causes, state)})
+    index = next((i for i, cause in enumerate(causes) if cause.is_outage), 0)
+    causes[index] = replace(causes[index], consequences=tuple(folded))
+    return tuple(causes)
+
+
+def _failures(state: ClusterState) -> Iterator[Health]:
+    """Yield the components that are down or unstable, or have a fault that shows without that."""
+    for each in health.control_plane(state):
+        if each.has_failed or each.status == "unstable" or _fault_of(state, each):
+            yield each
+    for host in state.hosts:
+        it = host.component("kubelet")
+        if it.state and not it.stopped_by_pawl and (it.restarts or it.state != "up"):
+            each = health.assess(state, host.name, "kubelet")
+            if each.has_failed or each.status == "unstable":
+                yield each
+
+
+def _fault_of(state: ClusterState, each: Health) -> Fault | None:
+    host = state.host(each.host)
+    if host is None or each.is_planned:
+        return None
+    it = host.component(each.component)
+    if not each.works and each.status == "unknown" and it.state == "up":
+        # The process runs, so of its files only an expired certificate explains its silence.
+        expired = next(expired_certificates(state, host, it), None)
+        return duplicate_manifest(host, each.component) or expired
+    if each.works and (each.component != "kubelet" or it.state == "up"):
+        return duplicate_manifest(host, each.component)
+    return find_fault(state, each.host, each.component)
+
+
+def _is_lost(state: ClusterState, name: str) -> bool:
+    host = state.host(name)
+    return host is not None and host.ssh_failed
+
+
+def _is_consequence(state: ClusterState, each: Health) -> bool:
+    host, component = each.host, each.component
+    if component == "kubelet":
+        return False
+    if _is_lost(state, host):
+        return True
+    if state.installed(host, component).pod and outages.lacks_kubelet(state, host):
+        return health.assess(state, host, "kubelet").status in ("down", "unstable")
+    if component == "etcd":
+        return False
+    if any(member.alarms for member in state.members):
+        return True
+    needed = health.COMPONENTS[: 1 if component == health.API_SERVER else 2]
+    others = [other for other in health.problems(state) if other.component in needed]
+    if each.works and component != health.API_SERVER:  # It exits whenever it loses its Lease.
+        return any(other.status != "unknown" for other in others)
+    return outages.lacks_dependency(state, host, component)
+
+
+def _rank(state: ClusterState, cause: Cause) -> tuple[int, int, bool]:
+    """Return the sort key of a cause. A second manifest falsifies the other evidence."""
+    host = state.host(cause.hosts[0])
+    order = ("host", *health.COMPONENTS)
+    position = order.index(cause.component) if cause.component in order else len(order)
+    if cause.component == "kubelet" and any(outages.lacks_kubelet(state, h) for h in cause.hosts):
+        position = 0
+    is_duplicate = host is not None and duplicate_manifest(host, cause.component) is not None
+    return -is_duplicate, position, cause.version != "is-not"
+
+
+def _lost_hosts(state: ClusterState) -> Iterator[Cause]:
+    failed = (each.host for each in health.problems(state) if each.has_failed)
+    if hosts := [name for name in dict.fromkeys(failed) if _is_lost(state, name)]:
+        errors = (u.why for u in state.unread if u.source == f"host {hosts[0]}")
+        yield Cause(
+            component="host",
+            hosts=tuple(hosts),
+            summary=f"Host {abbreviate(hosts)} cannot be read, and its components are down.",
+            evidence=tuple(errors),
+            version="is-not",
+            reason="the host itself has failed",
+            remedy=f"Bring {abbreviate(hosts)} back.",
+        )
+
+
+def _alarms(state: ClusterState) -> Iterator[Cause]:
+    if alarms := sorted({alarm for member in state.members for alarm in member.alarms}):
+        fix = "Compact and defragment etcd" if alarms == ["NOSPACE"] else "Replace the member"
+        yield Cause(
+            component="etcd",
+            hosts=tuple(member.host for member in state.members if member.alarms),
+            summary=f"etcd has the alarm {', '.join(alarms)}, so it rejects writes.",
+            version="is-not",
+            reason="the alarm is stored in etcd's data",
+            remedy=f"{fix}, and then run `etcdctl alarm disarm`.",
+            is_outage=False,
+        )
+
+
+def cause_of(
+    state: ClusterState, hosts: Sequence[str], component: str, attempt: Attempt = ""
+) -> Cause:
+    """Return the cause of a component that fails in the same way on these hosts."""
+    all_health = [health.assess(state, host, component) for host in hosts]
+    worst = max(all_health, key=lambda each: (each.is_crashing, each.has_failed))
+    it, fault = state.installed(worst.host, component), _fault_of(state, worst)
+    version, reason = judge_version(state, worst.host, component, attempt)
+    name, where = f"{component} {failing_version(it)}".strip(), abbreviate(hosts)
+    condition = "has crashed recently" if worst.status == "unstable" else worst.evidence
+    summary, command = f"{name} {condition} on {where}.", ""
+    if fault:
+        version, reason, command = "is-not", fault.reason, fault.command
+        summary = f"{summary[:-1]}, because {fault.problem}."
+        remedy = f"On {where}, {fault.remedy}"
+        if worst.works:
+            summary = f"{name} runs on {where}, but {fault.problem}."
+        elif (
+            fault.needs_restart and it.pod
+        ):  # The kubelet waits up to five minutes before the next start.
+            command = " && ".join(filter(None, (command, "sudo systemctl restart kubelet")))
+            remedy += ", and restart the kubelet"
+        elif fault.needs_restart:
+            remedy += f", and restart {component}"
+        remedy += ":" if command else "."
+    elif version == "is-not":
+        remedy = f"Fix the error that {it.log_hint} shows on {worst.host}."
+    elif all(each.works and _follows_edit(state, each) for each in all_health):
+        version, reason = "may-be", "it has not crashed since a file was changed"
+        remedy = "If that change was the fix, no action is needed."
+    elif it.state == "down" and not it.pod:
+        remedy, command = f"Start {component} on {where}. If it fails, roll back:", ROLLBACK
+    else:
+        remedy, command = "To repair it with the previous version:", ROLLBACK
+        if it.evidence and it.evidence.changed and version == "may-be":
+            remedy = "Revert the change to that file, or repair it with the previous version:"
+    return Cause(
+        component=component,
+        hosts=tuple(hosts),
+        summary=summary,
+        evidence=() if worst.status == "healthy" else _evidence(state, worst.host, it),
+        version=version,
+        reason=reason,
+        remedy=remedy,
+        command=command,
+        path=fault.path if fault else "",
+        is_outage=not all(each.works for each in all_health),
+    )
+
+
+def _follows_edit(state: ClusterState, each: Health) -> bool:
+    """Return whether a running component is the first that has started since a file changed."""
+    it = state.installed(each.host, each.component)
+    previous_start = it.crashed_start or it.since - health.STARTUP_SECONDS
+    return any(at > previous_start for at in (it.evidence.changed if it.evidence else {}).values())
+
+
+def _evidence(state: ClusterState, host: str, it: Installed) -> tuple[str, ...]:
+    restarts = f" after {counted(it.restarts, 'restart')}" if it.restarts else ""
+    if it.evidence and it.evidence.error:
+        lines = [f"Last error on {host}{restarts}: {it.evidence.error}"]
+    else:
+        lines = [f"No error is known{restarts}. See {it.log_hint} on {host}."]
+    if it.evidence and (changed := it.evidence.changed):
+        path = max(changed, key=lambda path: changed[path])
+        age = format_duration(max(state.taken_at - changed[path], 1.0))
+        lines.append(f"{path} was changed {age} ago, later than the version.")
+    return tuple(lines)
+
+
+def is_explained(found: Finding, causes: Sequence[Cause], state: ClusterState) -> bool:
+    """Return whether a finding only repeats one of the causes, or reports its effect."""
+    name = found.about.host or found.about.name
+    node = state.node(name)
+    for cause in causes:
+        is_on_host = (node.host if node and node.host else name) in cause.hosts
+        if cause.path and is_on_host and found.about.name == cause.path:
+            return True
+        is_duplicate = found.code in (Code.DUPLICATE_MANIFEST, Code.WOULD_NOT_RESTART)
+        if cause.path and is_on_host and is_duplicate and found.about.kind == cause.component:
+            return True
+        if not cause.is_outage:
+            continue
+        if found.code in _SYMPTOMS and (is_on_host or not state.has_api):
+            return True
+        if found.code in _CONTROL_PLANE_SYMPTOMS and cause.component != "kubelet":
+            return True
+    return False
+
+
+def describe(causes: Sequence[Cause]) -> list[str]:
+    """Return one paragraph for each of the first causes, and one line for everything else."""
+    paragraphs, given = [], set[str]()
+    for cause in causes[:MAX_CAUSES]:
+        lines = [cause.summary, *cause.evidence, cause.verdict]
+        if cause.advice and cause.advice not in given:
+            lines.append(cause.advice)
+        given.add(cause.advice)
+        paragraphs.append("\n    ".join(lines))
+    rest = [f"{cause.component} on {abbreviate(cause.hosts)}" for cause in causes[MAX_CAUSES:]]
+    line = f"Also failing: {'; '.join(rest)}. " if rest else ""
+    if consequences := [each for cause in causes for each in cause.consequences]:
+        line += f"Consequences: {'; '.join(consequences)}."
+    return [*paragraphs, line.strip()] if line else paragraphs
