@@ -17,7 +17,7 @@ from cyclopts import CoercionError, CycloptsError, MissingArgumentError
 
 from pawl.cli.application import app
 from pawl.cli.command_list import COMMANDS, SUBCOMMANDS
-from pawl.core.model.findings import Code, Trait
+from pawl.core.model.findings import Code, Severity, Trait
 from pawl.core.model.settings.config import Config
 from support.paths import ROOT
 
@@ -49,7 +49,7 @@ def strings(node: ast.AST) -> Iterator[tuple[int, str]]:
 
 TREES = {path.relative_to(SOURCE): ast.parse(path.read_text()) for path in SOURCE.rglob("*.py")}
 MESSAGES = [(f"{path}:{n}", text) for path, tree in TREES.items() for n, text in strings(tree)]
-MESSAGES += [(code.name, code.remedy) for code in Code]
+MESSAGES += [(f"catalog.toml:{code.name}", code.remedy) for code in Code]
 
 
 def _is_code(node: ast.AST) -> bool:
@@ -131,6 +131,46 @@ def test_remedy_offers_a_waiver_only_for_findings_that_can_be_waived() -> None:
     offers.update(code for code in Code if re.search(r"\bwaive\b", code.remedy, re.I))
     assert offers
     assert [code for code in sorted(offers) if Trait.WAIVABLE not in code.traits] == []
+
+
+def test_source_refers_to_findings_by_name() -> None:
+    published = re.compile(r"PAWL-[A-Z]|\b(?:" + "|".join(code[5:] for code in Code) + r")\b")
+    assert published.search("W117")
+    files = {place.partition(":")[0] for place, text in MESSAGES if published.search(text)}
+    # The remedies and the help show a code as an argument of `pawl check waive`.
+    assert files == {"core/model/findings/catalog.py", "catalog.toml", "cli/commands/waive.py"}
+
+
+def finding_calls() -> Iterator[tuple[Code, dict[str, ast.expr]]]:
+    """Yield the code and arguments of each call that creates a finding with a literal name."""
+    for tree in TREES.values():
+        for call in (node for node in ast.walk(tree) if isinstance(node, ast.Call)):
+            if getattr(call.func, "id", "") in ("finding", "Finding", "Obstacle"):
+                given = dict(zip(("code", "subject", "message", "remedy"), call.args, strict=False))
+                given |= {str(keyword.arg): keyword.value for keyword in call.keywords}
+                if isinstance(name := given.get("code"), ast.Attribute) and _is_code(name):
+                    yield Code[name.attr], given
+
+
+def test_no_finding_is_more_severe_than_its_catalog_entry() -> None:
+    literal = [
+        (code, Severity[name])
+        for code, given in finding_calls()
+        if "severity" in given
+        for name in re.findall(r"Severity\.(\w+)", ast.unparse(given["severity"]))
+    ]
+    assert len(literal) > 20
+    assert [code for code, severity in literal if severity.rank < code.severity.rank] == []
+
+
+def test_catalog_names_a_command_if_a_specific_remedy_does() -> None:
+    advised = {
+        code
+        for code, given in finding_calls()
+        if "remedy" in given and any(QUOTED.search(text) for _, text in strings(given["remedy"]))
+    }
+    assert advised
+    assert sorted(code.name for code in advised if not code.commands) == []
 
 
 def test_findings_reference_states_the_harm_of_every_blocker() -> None:

@@ -8,6 +8,8 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from pawl.core.model.findings import Code
+
 if TYPE_CHECKING:
     from pawl.core.model.facts.cluster import Unread
 
@@ -27,8 +29,8 @@ _SUBJECT = re.compile(r"(?:(.*?) )?(\S+)( \([^()]*\))?")
 _SOURCE = re.compile(r"(?:(PAWL-\S+(?: \w+ of)?) )?(.+?)( \([^()]*\))?")
 """Splits the subject of a finding about an unreadable data source into its kind, name and location.
 The kind consists of the finding code and the name of the check, such as "scan of"."""
-_PER_OBJECT = re.compile(r"PAWL-B00[1-3] ")
-"""Matches the findings that are never merged, because the operator must review each object."""
+_PER_OBJECT = (Code.ROLLBACK_LOSES_DATA, Code.API_NEEDS_NEW, Code.FIELD_NEEDS_NEW)
+"""The findings that are never merged, because the operator must review each object."""
 
 
 def merge_unread(unread: Iterable[Unread]) -> list[tuple[str, str]]:
@@ -62,7 +64,7 @@ def merge_similar(
         found = (_SOURCE if causes[text] > 1 else _SUBJECT).fullmatch(subject)
         kind, name, location = found.groups("") if found else ("", "", subject)
         same = _FIGURE.sub("#", _without(name, f"{location}\n{text}"))
-        same += name if _PER_OBJECT.search(subject) else ""
+        same += name if any(code in subject for code in _PER_OBJECT) else ""
         seen[subject, same] += 1  # Findings about the same object are never merged.
         groups.setdefault((kind, same, seen[subject, same]), []).append((name, location, text))
     joined = []

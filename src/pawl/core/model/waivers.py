@@ -21,8 +21,6 @@ from pawl.core.model.findings import Code, Finding, Trait, finding
 from pawl.core.model.path_patterns import matches
 from pawl.core.model.similar_findings import merge_reasons
 
-EXPIRED, UNKNOWN_TARGET = Code.WAIVER_EXPIRED, Code.TARGET_NOT_ALLOWED
-UNSUPPORTED_VERSION = Code.CLUSTER_TOO_OLD
 NOT_READ = "not-read"
 """The rule name for waiving files that could not be read."""
 ACKNOWLEDGMENTS = "acknowledgments"

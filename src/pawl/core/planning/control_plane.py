@@ -28,6 +28,7 @@ from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller, Node
 from pawl.core.model.facts.effective_version import effective_api_server_minor
+from pawl.core.model.findings import Code
 from pawl.core.model.settings.layout import CLOUD_CONTROLLER
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import groups
@@ -62,7 +63,7 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
         draft.refuse(
             "Cannot determine the version of any API server. Fix the errors that `pawl status` "
             "reports first.",
-            "P002",
+            Code.NEEDS_COMPONENT,
         )
         return
     if serves_newer(draft.state, target.minor_line):
@@ -72,7 +73,7 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
             or f"An API server already serves a minor version newer than {target.minor_line}, so "
             "the old binary might not be able to read all stored data. Run `pawl rollback --to "
             f"{target}`, which checks that first.",
-            "P005",
+            Code.NO_DOWNGRADE,
         )
         return
     if any(g.role == "control-plane" for g in draft.state.groups):

@@ -157,14 +157,9 @@ class Draft:
         """Return the first word of the description of an in-place step for this node."""
         return "Drains" if self.drains(node) else "Cordons"
 
-    def refuse(self, problem: str, code: str = Code.INVALID_TARGET) -> None:
-        """Record a reason why the requested upgrade cannot be planned.
-
-        Args:
-            problem: The cause, followed by the remedy.
-            code: A finding code without its "PAWL-" prefix (see
-                `pawl.core.preflight.checks.CODES`).
-        """
+    def refuse(self, problem: str, code: Code = Code.INVALID_TARGET) -> None:
+        """Record a reason why the requested upgrade cannot be planned: the cause, followed by the
+        remedy."""
         reason = finding(code, "", problem, "")
         if reason not in self.problems:
             self.problems.append(reason)

@@ -55,7 +55,7 @@ from pawl.core.model.facts.effective_version import (
 )
 from pawl.core.model.facts.host_config import FlagRejection
 from pawl.core.model.facts.kubespray import Kubespray
-from pawl.core.model.findings import Finding, Severity, Subject
+from pawl.core.model.findings import Code, Finding, Severity, Subject
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.plan import Origin, Plan, SkippedCheck, Source, Step, Target
 from pawl.core.model.release_notes import URGENT
@@ -81,8 +81,6 @@ from pawl.core.planning.release_warnings import release_warnings
 from pawl.core.planning.rollback import caveats, restore
 from pawl.core.planning.rollback.paths import as_rollback_step, with_rollback_paths
 from pawl.core.preflight import checks
-from pawl.core.preflight.checks.access import NO_UPGRADE_METHOD
-from pawl.core.preflight.checks.etcd_store import USER_AUTHENTICATION
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.release_data.store import ReleaseData, default_release_data
@@ -182,11 +180,7 @@ def plan_upgrade(
     )
     findings, used = waiver_model.apply(checks.run(facts), tuple(waivers), iso_date(state.taken_at))
     blockers = [f for f in findings if f.is_blocking]
-    for code in (
-        waiver_model.UNSUPPORTED_VERSION,
-        waiver_model.UNKNOWN_TARGET,
-        USER_AUTHENTICATION,
-    ):
+    for code in (Code.CLUSTER_TOO_OLD, Code.TARGET_NOT_ALLOWED, Code.ETCD_AUTHENTICATION):
         if unsupported := [f for f in blockers if f.code == code]:
             # Other findings are incomplete for such a cluster.
             raise Refused([f.sentence() for f in unsupported], unsupported)
@@ -194,7 +188,7 @@ def plan_upgrade(
         raise Refused([failure.sentence()], [failure])
     known = evidence or PlanEvidence()
     skipped = (*known.skipped_checks, *access_gaps(state, config, known.uses))
-    if any(f.code == NO_UPGRADE_METHOD for f in blockers):
+    if any(f.code == Code.NO_UPGRADE_METHOD for f in blockers):
         # There are no steps to plan, but the findings also apply to an upgrade with another tool.
         warnings = [f for f in findings if f.severity is Severity.WARNING]
         reasons = [
@@ -230,7 +224,7 @@ def plan_upgrade(
         add_node_approvals(draft)
     kubeadm.prepend_image_staging(draft, state)
     expired_waivers = (
-        [f.sentence() for f in findings if f.code == waiver_model.EXPIRED] if blockers else []
+        [f.sentence() for f in findings if f.code == Code.WAIVER_EXPIRED] if blockers else []
     )
     if excluded.refusal:
         blockers = _with_skip_refusal(blockers, excluded.refusal, state)
@@ -342,7 +336,7 @@ def plan_repair(
     if not draft.steps:
         return None
     # The invariants are already violated, and a repair stops nothing that they protect.
-    if problems := [p for p in draft.problems if p.code != "PAWL-P004"]:
+    if problems := [p for p in draft.problems if p.code != Code.UNSAFE_STEP]:
         raise Refused([p.sentence() for p in problems], problems)
     actions = [step.action for step in draft.steps]
     if origin:
@@ -387,8 +381,8 @@ def _complete(plan: Plan, state: ClusterState, config: Config) -> Plan:
     except (ValueError, msgspec.DecodeError) as error:
         raise Refused(
             [
-                f"PAWL-P001 A name or version contains a character that is not allowed ({error}). "
-                "Use letters, digits, dots, dashes and underscores."
+                f"{Code.INVALID_TARGET} A name or version contains a character that is not allowed "
+                f"({error}). Use letters, digits, dots, dashes and underscores."
             ]
         ) from error
 
@@ -409,11 +403,15 @@ def _with_skip_refusal(blockers: list[Finding], refusal: str, state: ClusterStat
 def _is_already_reported(problem: Finding, blockers: Sequence[Finding]) -> bool:
     """Return whether a problem that the planner found has already been reported by a preflight
     check."""
-    if problem.code == "PAWL-P004" and any(f.code == "PAWL-A011" for f in blockers):
+    if problem.code == Code.UNSAFE_STEP and any(
+        f.code == Code.CLOUD_CONTROLLER_SKEW for f in blockers
+    ):
         return True  # The skew of a cloud controller manager unit makes many steps unsafe.
     # While a component is down, its version can be unknown, and stopping another one is unsafe.
-    causes = (*OUTAGES, "PAWL-C008")
-    return problem.code in ("PAWL-P002", "PAWL-P004") and any(f.code in causes for f in blockers)
+    causes = (*OUTAGES, Code.COMPONENT_INTERRUPTED)
+    return problem.code in (Code.NEEDS_COMPONENT, Code.UNSAFE_STEP) and any(
+        f.code in causes for f in blockers
+    )
 
 
 def remaining_steps(plan: Plan, state: ClusterState, config: Config) -> list[Step]:

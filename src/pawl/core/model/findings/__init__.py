@@ -130,7 +130,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
 
 
 def finding(
-    code: str,
+    code: Code,
     subject: Subject | str,
     message: str,
     remedy: str | None = None,
@@ -141,7 +141,6 @@ def finding(
 ) -> Finding:
     """Create a finding with the severity and, by default, the remedy from the catalog. `warn`
     lowers a blocker to a warning."""
-    code = next(each for each in Code if each.endswith(code))
     return Finding(
         code=code,
         severity=Severity.WARNING if warn else code.severity,

@@ -10,8 +10,6 @@ from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.preflight.checks.facts import Exempt, Facts, check
 
-NO_UPGRADE_METHOD = Code.NO_UPGRADE_METHOD
-
 
 def _changed_in_place(facts: Facts) -> Iterator[tuple[Host, str, bool]]:
     """Yield the host, name and health of each component to change outside machine groups."""

@@ -11,7 +11,6 @@ from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.version import Minor, minor_of
 from pawl.core.preflight.checks.facts import Facts, check
 
-USER_AUTHENTICATION = Code.ETCD_AUTHENTICATION
 _V2_STORE_REMOVED = Minor(3, 6)
 """The first etcd that exits if the v2 store has user data (etcd-io/etcd#20351)."""
 
