@@ -30,7 +30,7 @@ from pawl.core.adapters.prometheus import AlertmanagerSilences
 from pawl.core.adapters.prometheus.http import Http
 from pawl.core.adapters.prometheus.rulefiles import load_rules
 from pawl.core.adapters.store import SqliteJournal
-from pawl.core.adapters.store.proofs import Proofs
+from pawl.core.model.events import Backtested
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.model.verification import BacktestResult, MetricResult
 from pawl.core.ports.metrics import MetricsRefused
@@ -414,7 +414,7 @@ def test_backtest_passes_on_healthy_history(configured: Path) -> None:
                if w["outcome"] == "fail")  # fmt: skip
     assert code in (0, 1)
     journal = SqliteJournal(configured.parent / ".pawl/shop/journal.db")
-    assert Proofs(journal).load() == msgspec.convert(found, BacktestResult)
+    assert journal.find(Backtested)[-1].result == msgspec.convert(found, BacktestResult)
 
 
 # Silences

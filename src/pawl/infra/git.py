@@ -12,43 +12,57 @@ import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 
+import msgspec
+
 from pawl.core.adapters.call_log import run_logged
 from pawl.core.model.environment import without_sudo_password
 from pawl.core.model.errors import PASSWORD, PawlError, Refused, Unreachable
-from pawl.infra.ports.repository import Commit
 
 _ALWAYS = {"GIT_OPTIONAL_LOCKS": "0", "GIT_LITERAL_PATHSPECS": "1", "LC_ALL": "C.UTF-8"}
 _LOG = ("log", "--no-show-signature")
 _COMMIT = "--format=%H%x00%s"
 
 
+class Commit(msgspec.Struct, frozen=True, kw_only=True):
+    """A commit's full ID and the first line of its message."""
+
+    id: str
+    subject: str
+
+
 class Git:
-    """The Git repository that contains `directory`."""
+    """The Git repository that contains `directory`. pawl never fetches or pushes."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
 
     def head(self) -> Commit:
+        """Return the commit that is checked out."""
         return self._commits("-1")[0]
 
     def text(self, path: Path, commit: str = "HEAD") -> str | None:
+        """Return the content of a file at a commit, or None if the file does not exist there."""
         name = self._repo_path(path)
         if not self._output("ls-tree", "--name-only", "--full-tree", commit, "--", name):
             return None
         return self._output("cat-file", "blob", f"{commit}:{name}")
 
     def uncommitted(self, path: Path) -> tuple[str, ...]:
+        """Return the files in this directory that differ from HEAD."""
         args = ("--porcelain", "-z", "--no-renames", "--untracked-files=normal")
         lines = self._output("status", *args, "--", _absolute_path(path))
         return tuple(line[3:] for line in lines.split("\0") if line)
 
     def is_merged_into(self, branch: str) -> bool | None:
+        """Return whether HEAD is merged into the branch, or None if the branch is unknown."""
         ref = self._ref(branch)
         if ref is None:
             return None
         return self._run("merge-base", "--is-ancestor", "HEAD", ref).returncode == 0
 
     def newer_commit(self, branch: str, path: Path) -> Commit | None:
+        """Return the latest commit on `branch` that changed `path` if the content of `path` on that
+        branch differs from HEAD, or None otherwise."""
         ref = self._ref(branch)
         if (
             ref is None
@@ -60,6 +74,7 @@ class Git:
         return (found or self._commits("-1", ref))[0]
 
     def changes(self, path: Path) -> tuple[Commit, ...]:
+        """Return the commits and merges that changed the file or directory, newest first."""
         if self._output("rev-parse", "--is-shallow-repository").strip() == "true":
             raise Refused(
                 ["this is a shallow clone, whose first commit appears to change every file; run "
@@ -68,6 +83,7 @@ class Git:
         return self._commits("--first-parent", "-m", "-50", "--", _absolute_path(path))
 
     def propose(self, branch: str, path: Path, text: str, message: str) -> Commit:
+        """Create a branch from HEAD with one commit that writes `text` to `path`. Idempotent."""
         ref, name = f"refs/heads/{branch}", self._repo_path(path)
         if self._run("show-ref", "--verify", "--quiet", ref).returncode == 0:
             existing_message = self._output(*_LOG, "-1", "--format=%B", ref)

@@ -22,7 +22,6 @@ from pawl.app.discovery.read import tls_server_name
 from pawl.app.discovery.without_ssh import discover_without_ssh
 from pawl.app.wiring import open_session
 from pawl.core.adapters.kube import ApiKube
-from pawl.core.adapters.kube.apiserver import DEFAULT_ENDPOINT_SLICES
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.objects import IgnoredResponse
 from pawl.core.adapters.transports import default_transport
@@ -214,7 +213,10 @@ async def test_init_finds_unlabeled_api_servers_and_tests_direct_access(
     routes: Any = {"/api/v1/nodes": (200, {"items": [node]}), "/version": (200, {})}
     async with fake_api(tmp_path, routes) as (fake, kubeconfig):
         servers = {"endpoints": [{"addresses": [address]}], "ports": [{"port": fake.port}]}
-        routes[DEFAULT_ENDPOINT_SLICES] = (200, {"items": [servers]})
+        routes["/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"] = (
+            200,
+            {"items": [servers]},
+        )
         found = await discover_without_ssh(kubeconfig, "", None)
     assert [(h.name, h.roles) for h in found.hosts] == [("a", ("control-plane",))]
     assert found.config["api"].get("direct", True) is direct

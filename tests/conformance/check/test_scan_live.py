@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from pawl.app.check.scanning import scan
-from pawl.check.adapters.scan import ApiServerAddress, LiveScan
+from pawl.check.adapters.scan import LiveScan
 from pawl.check.lint.finding import Report
 from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.scan.collect import Collector
@@ -282,9 +282,7 @@ async def run_scan(
     async with fake_api(directory, routes_) as (api, kubeconfig):
         client = KubeClient(kubeconfig, "", 5.0)
         collector = Collector(ManifestChecker(default_release_data(), target), now=NOW)
-        servers = [
-            ApiServerAddress(host=f"cp-{n}", url=f"https://127.0.0.{n}:{api.port}") for n in (1, 2)
-        ]
+        servers = [(f"cp-{n}", f"https://127.0.0.{n}:{api.port}") for n in (1, 2)]
         if announced:
             routes_["/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"] = (
                 200,

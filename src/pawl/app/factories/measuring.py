@@ -1,5 +1,4 @@
-"""Build the metrics client, the metric checks, and the store for the results of testing those
-checks on past data, as configured in pawl.yaml."""
+"""Build the metrics client and the metric checks, as configured in pawl.yaml."""
 
 from __future__ import annotations
 
@@ -10,8 +9,8 @@ from functools import cached_property
 from pawl.core.adapters.prometheus import AlertmanagerSilences, PrometheusMetrics
 from pawl.core.adapters.prometheus.http import Http
 from pawl.core.adapters.prometheus.rulefiles import load_rules
-from pawl.core.adapters.store.proofs import Proofs
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.events import Backtested
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.ports.clock import Clock
@@ -112,10 +111,6 @@ class MetricsWiring:
         return replay.digest(self.gates, self.rules, query_settings)
 
     @property
-    def proofs(self) -> Proofs:
-        return Proofs(self._journal)
-
-    @property
     def gating(self) -> MetricCheckSetup | None:
         """Return the metric checks for a run, or None if they are off or no metrics are
         configured."""
@@ -126,7 +121,8 @@ class MetricsWiring:
         if policy.mode == "advisory":
             advisory_reason = "because policy.metric_checks.mode is advisory."
         elif policy.mode == "backtested":
-            backtest, now = self.proofs.load(), self._clock.now()
+            stored, now = self._journal.find(Backtested), self._clock.now()
+            backtest = stored[-1].result if stored else None
             advisory_reason = replay.backtest_blocker(
                 backtest, self.digest, MAX_FALSE_ALARM_RATE, now
             )

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from pawl.check.adapters.inventory import LiveInventory, processes
-from pawl.check.adapters.scan import ApiServerAddress, AuditLogReader, LiveScan, storage_versions
+from pawl.check.adapters.scan import AuditLogReader, LiveScan, storage_versions
 from pawl.check.adapters.scan.audit import audit_log_from_flags
 from pawl.check.adapters.scan.live import LiveObjects, StorageVersionReader
 from pawl.check.inventory.facts import WorkloadFact
@@ -30,7 +30,7 @@ def scan_source(
     return LiveScan(
         session.list_client,
         verdicts,
-        servers=[ApiServerAddress(host=name, url=url) for name, url in _servers(session)],
+        servers=_servers(session),
         logs=_logs(session, state, logs),
         stored=_storage_reader(session, state),
     )

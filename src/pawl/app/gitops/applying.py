@@ -32,8 +32,8 @@ from pawl.core.model.plan import Plan
 from pawl.core.model.rehearsal import ACCEPT_FAILURE, Rehearsal, Verdict
 from pawl.core.ports.lock import check_free
 from pawl.core.report.rehearsal import rows as rehearsal_rows
-from pawl.infra.ports.infrastructure import Infrastructure
-from pawl.infra.ports.repository import Commit, Repository
+from pawl.infra.git import Commit, Git
+from pawl.infra.terraform_cli.command import Terraform
 
 MAX_LISTED_FILES = 3
 """Maximum number of files with uncommitted changes to list in an error message."""
@@ -41,9 +41,9 @@ MAX_LISTED_FILES = 3
 
 async def apply_merged(
     cluster: Cluster,
-    repository: Repository,
+    repository: Git,
     folder: Path,
-    infrastructure: Infrastructure | None = None,
+    infrastructure: Terraform | None = None,
     *,
     branch: str = "main",
     actor: str = "unknown",
@@ -187,7 +187,7 @@ def _require_passed(
         raise Refused([*reasons, remedy] if has_failed else reasons)
 
 
-def require_merged(repository: Repository, folder: Path, branch: str) -> Commit:
+def require_merged(repository: Git, folder: Path, branch: str) -> Commit:
     """Return the checked-out commit after verifying that it matches the protected branch.
 
     Raises:

@@ -10,7 +10,7 @@ from pawl.app.planning.goal import Goal
 from pawl.app.planning.plan import plan
 from pawl.core.model.plan import Plan
 from pawl.core.model.version import Version
-from pawl.infra.ports.repository import Repository
+from pawl.infra.git import Git
 
 
 async def plan_for_versions(cluster: Cluster, versions: DesiredVersions) -> Plan:
@@ -34,7 +34,7 @@ async def plan_for_versions(cluster: Cluster, versions: DesiredVersions) -> Plan
 
 
 def out_of_band_upgrade_errors(
-    repository: Repository, file: Path, desired: DesiredVersions, plan: Plan
+    repository: Git, file: Path, desired: DesiredVersions, plan: Plan
 ) -> tuple[str, ...]:
     """Return an error for each product (Kubernetes or etcd) that someone upgraded outside of Git to
     a newer version than the one merged in Git.

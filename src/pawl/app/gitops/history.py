@@ -9,7 +9,7 @@ from pawl.core.model.events import Approved
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED
 from pawl.core.ports.journal import Journal
-from pawl.infra.ports.repository import Commit
+from pawl.infra.git import Commit
 
 
 def unfinished_run(journal: Journal) -> str:

@@ -19,8 +19,8 @@ from pawl.app.gitops.versions_file import DesiredVersions
 from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.gitops import GitopsConfig
-from pawl.infra.ports.infrastructure import Infrastructure
-from pawl.infra.ports.repository import Commit, Repository
+from pawl.infra.git import Commit, Git
+from pawl.infra.terraform_cli.command import Terraform
 
 
 class ProposedChange(msgspec.Struct, frozen=True, kw_only=True):
@@ -50,7 +50,7 @@ class RevertResult(msgspec.Struct, frozen=True, kw_only=True):
 
 def promote(
     source: Cluster,
-    repository: Repository,
+    repository: Git,
     name: str,
     to: GitopsConfig,
     to_name: str,
@@ -86,9 +86,9 @@ def promote(
 
 async def revert(
     cluster: Cluster,
-    repository: Repository,
+    repository: Git,
     name: str,
-    infrastructure: Infrastructure | None = None,
+    infrastructure: Terraform | None = None,
 ) -> RevertResult:
     """Commit a revert of the last version change to a new branch.
 
@@ -136,9 +136,7 @@ async def revert(
     )
 
 
-def _previous_versions(
-    repository: Repository, file: Path, current: DesiredVersions
-) -> DesiredVersions:
+def _previous_versions(repository: Git, file: Path, current: DesiredVersions) -> DesiredVersions:
     """Return the most recent valid Kubernetes and etcd versions in the Git history that differ from
     the current ones."""
     for found in versions_file.committed_versions(repository, file):

@@ -12,15 +12,15 @@ from pawl.app.gitops.desired_plan import out_of_band_upgrade_errors, plan_for_ve
 from pawl.app.gitops.reverting import plan_revert
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.report.proposal import Proposal
-from pawl.infra.ports.infrastructure import Infrastructure
-from pawl.infra.ports.repository import Repository
+from pawl.infra.git import Git
+from pawl.infra.terraform_cli.command import Terraform
 
 
 async def propose(
     cluster: Cluster,
     environment: str,
-    infrastructure: Infrastructure | None = None,
-    repository: Repository | None = None,
+    infrastructure: Terraform | None = None,
+    repository: Git | None = None,
 ) -> Proposal:
     """Return the changes that merging the checked-out versions file would make to an environment.
 
@@ -60,7 +60,7 @@ async def propose(
     return replace(proposal, plan=plan)
 
 
-def describe_checkout(repository: Repository, *folders: Path) -> str:
+def describe_checkout(repository: Git, *folders: Path) -> str:
     """Describe the checked-out commit and whether the directories have uncommitted changes.
 
     Returns an empty string if a directory is not in a Git repository.

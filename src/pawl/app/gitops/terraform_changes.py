@@ -12,9 +12,9 @@ import msgspec
 
 from pawl.app.cluster import Cluster
 from pawl.core.model.errors import Refused
-from pawl.infra.ports.infrastructure import Infrastructure
 from pawl.infra.terraform import allowlist, policy
 from pawl.infra.terraform.machines import with_machines
+from pawl.infra.terraform_cli.command import Terraform
 
 
 class Review(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,7 +34,7 @@ class Review(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def review(
-    cluster: Cluster, infrastructure: Infrastructure, *, before_rollout: bool = True
+    cluster: Cluster, infrastructure: Terraform, *, before_rollout: bool = True
 ) -> Review:
     """Create a Terraform plan and check it. The caller must apply or discard the plan."""
     config, root = cluster.config, infrastructure.directory
@@ -56,7 +56,7 @@ async def review(
 
 async def apply_terraform(
     cluster: Cluster,
-    infrastructure: Infrastructure,
+    infrastructure: Terraform,
     *,
     before_rollout: bool,
     resuming: bool = False,

@@ -16,7 +16,7 @@ from pawl.app.planning.releases import is_release
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.plan import KEEP
 from pawl.core.model.settings.groups import GroupConfig
-from pawl.infra.ports.repository import Repository
+from pawl.infra.git import Git
 
 DesiredVersions = dict[str, str]
 """Exact release by product, such as {"etcd": "3.6.14", "kubernetes": "1.37.0"}. The value for etcd
@@ -64,7 +64,7 @@ def pinned_releases(versions: DesiredVersions) -> DesiredVersions:
     return {product: version for product, version in versions.items() if version != KEEP}
 
 
-def committed_versions(repository: Repository, file: Path) -> Iterator[DesiredVersions]:
+def committed_versions(repository: Git, file: Path) -> Iterator[DesiredVersions]:
     """Yield the versions from each commit that changed the versions file, newest first.
 
     Commits in which the file is invalid are skipped.

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import ConfigError, Unreachable
-from pawl.core.model.events import RunEnded, RunStarted
+from pawl.core.model.events import Backtested, RunEnded, RunStarted
 from pawl.core.model.run_state import ENDED
 from pawl.core.model.similar_findings import describe_unread
 from pawl.core.model.verification import BacktestResult, BacktestWindow, MetricEvaluation
@@ -134,7 +134,7 @@ async def run_backtest(
         on_window=on_window,
     )
     if save:
-        session.measuring.proofs.save(history)
+        session.journal.append(Backtested(at=history.at, run="", result=history))
     return history
 
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from pawl.core.ports.journal import Journal, OwnPlans
     from pawl.core.ports.lock import LocalLock
     from pawl.core.ports.prober import Prober
-    from pawl.infra.ports.repository import Repository
+    from pawl.infra.git import Git
 
 
 class LocalSession:
@@ -106,7 +106,7 @@ class LocalSession:
         return create_prober(self.config, self._pinned_kubeconfig)
 
     @cached_property
-    def repository(self) -> Repository:
+    def repository(self) -> Git:
         from pawl.infra.git import Git
 
         return Git(self.path.parent)

@@ -202,6 +202,6 @@ def _crd(crd: CrdObject) -> Crd:
     return Crd(
         name=crd.metadata.name,
         managers=tuple(dict.fromkeys(m.manager for m in crd.metadata.managed or () if m.manager)),
-        release=workloads.release_of(crd.metadata.annotations),
+        release=crd.metadata.helm_release,
         app=(crd.metadata.labels or {}).get("app.kubernetes.io/name", ""),
     )

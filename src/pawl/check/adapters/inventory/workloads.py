@@ -19,8 +19,6 @@ from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.kube.owners import top_level_owner
 
 CONTROLLERS = ("Deployment", "StatefulSet", "DaemonSet", "CronJob")
-RELEASE = "meta.helm.sh/release-name"
-RELEASE_NAMESPACE = "meta.helm.sh/release-namespace"
 DNS = ("coredns/coredns", "coredns")
 Key = tuple[str, str, str]
 """The (kind, namespace, name) of a workload."""
@@ -72,13 +70,6 @@ def with_pods(
     )
 
 
-def release_of(annotations: dict[str, str] | None) -> str:
-    """Return the Helm release "namespace/name" in an object's annotations (Helm 3.2 and newer)."""
-    notes = annotations or {}
-    name = notes.get(RELEASE, "")
-    return f"{notes.get(RELEASE_NAMESPACE, '')}/{name}" if name else ""
-
-
 def _top_level_owner(pod: PodPart) -> Key:
     """Return the workload that owns a pod, or the pod itself if it has no controller.
 
@@ -117,7 +108,7 @@ def _fact(
         token=spec.token,
         containers=tuple(Container(name=c.name, image=sys.intern(c.image)) for c in containers),
         owner=owner_of(meta.annotations, meta.labels) or owner_of(annotations, labels),
-        release=release_of(meta.annotations),
+        release=meta.helm_release,
         chart=object_labels.get("helm.sh/chart", ""),
         app=object_labels.get("app.kubernetes.io/name", ""),
         version_label=object_labels.get("app.kubernetes.io/version", ""),

@@ -6,10 +6,8 @@ schema can be a megabyte in size.
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import binascii
-from collections.abc import Awaitable, Callable
 
 from cryptography import x509
 
@@ -22,12 +20,11 @@ from pawl.check.scan.facts import (
     CrdFact,
     ScanFact,
     ScannedCount,
-    UnavailableSource,
 )
+from pawl.core.adapters.kube.applications import endpoint_slices, endpoints_of
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
-from pawl.core.adapters.kube.objects import ApiServiceObject, EndpointSlice, IgnoredResponse
-from pawl.core.adapters.kube.paths import object_path, segment
-from pawl.core.model.errors import PawlError
+from pawl.core.adapters.kube.objects import ApiServiceObject, IgnoredResponse
+from pawl.core.adapters.kube.paths import object_path
 from pawl.core.model.kube.api_objects import HookServicePart, HooksPart
 from pawl.core.model.kube.kinds import PATHS
 
@@ -133,12 +130,8 @@ async def _read_backend(client: KubeClient, service: HookServicePart) -> Backend
         if error.code == 404:
             return Backend(service=service.key, exists=False)
         raise
-    slices = await client.list_all(
-        f"/apis/discovery.k8s.io/v1/namespaces/{segment(service.namespace)}/endpointslices",
-        EndpointSlice,
-        {"labelSelector": f"kubernetes.io/service-name={service.name}"},
-    )
-    ready = sum(e.conditions.ready is not False for s in slices for e in s.endpoints or ())
+    slices = await endpoint_slices(client, service.namespace, service.name)
+    ready = sum(len(endpoints_of(each).ready) for each in slices)
     return Backend(service=service.key, ready=ready)
 
 
@@ -153,26 +146,3 @@ def ca_bundle_expiry(bundle: str) -> float | None:
     except (ValueError, binascii.Error):
         return None
     return max((c.not_valid_after_utc.timestamp() for c in certificates), default=None)
-
-
-FactReader = Callable[[], Awaitable[tuple[ScanFact, ...]]]
-
-
-async def read_or_report(where: str, part: FactReader) -> tuple[ScanFact, ...]:
-    """Read one data source of a cluster scan and return its records. If the read fails, return an
-    `UnavailableSource` record instead."""
-    try:
-        return await part()
-    except PawlError as error:
-        return (UnavailableSource(where=where, why=str(error)),)
-
-
-async def read(client: KubeClient) -> tuple[ScanFact, ...]:
-    """Read the cluster's aggregated APIs and admission webhooks for a scan."""
-    parts = await asyncio.gather(
-        read_or_report(
-            "live/apiservices.apiregistration.k8s.io", lambda: read_api_services(client)
-        ),
-        read_or_report("live/webhookconfigurations", lambda: read_admission_webhooks(client)),
-    )
-    return tuple(fact for part in parts for fact in part)

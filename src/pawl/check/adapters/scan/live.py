@@ -6,8 +6,6 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any
 
-import msgspec
-
 from pawl.check.adapters.scan import extensions, full_objects, helm, metadata, metrics
 from pawl.check.adapters.scan.audit import NO_LOGS, AuditLogReader
 from pawl.check.adapters.scan.discovery import (
@@ -45,19 +43,13 @@ deprecated with no planned removal, and EndpointSlices mirror them."""
 StorageVersionReader = Callable[[Sequence[AtRiskResource]], Awaitable[tuple[ScanFact, ...]]]
 
 
-class ApiServerAddress(msgspec.Struct, frozen=True, kw_only=True):
-    """The direct URL of one API server, which bypasses the load balancer."""
-
-    host: str
-    url: str
-
-
 class LiveScan:
     """Reads all data for a compatibility scan from a live cluster.
 
     Args:
         verdicts: The collector's cache of API version verdicts.
-        servers: The API servers to read metrics from. If None, they are discovered through the API.
+        servers: The (host, direct URL) of each API server to read metrics from. If None, they are
+            discovered through the API.
         stored: Reads storage versions directly from etcd. If None, etcd is not checked.
     """
 
@@ -66,7 +58,7 @@ class LiveScan:
         client: KubeClient,
         verdicts: ApiVerdicts,
         *,
-        servers: Sequence[ApiServerAddress] | None = None,
+        servers: Sequence[tuple[str, str]] | None = None,
         logs: AuditLogReader = NO_LOGS,
         stored: StorageVersionReader | None = None,
     ) -> None:
@@ -84,21 +76,21 @@ class LiveScan:
             take(missed)
         except PawlError as error:
             take([UnavailableSource(where="live", why=str(error))])
+        api_services = extensions.read_api_services(self._client)
+        webhooks = extensions.read_admission_webhooks(self._client)
         parts = (
             self._read_objects(resources, running, take),
             _forward_batches(helm.read(self._client, self._verdicts.checker), take),
             _forward_batches(full_objects.read(self._client, self._verdicts.checker), take),
             self._read_metrics(take),
             _forward_batches(self._logs.read(search_patterns(self._verdicts, running)), take),
-            self._read_extensions(take),
+            _forward("live/apiservices.apiregistration.k8s.io", api_services, take),
+            _forward("live/webhookconfigurations", webhooks, take),
             self._check_storage_versions(resources, take),
         )
         async with asyncio.TaskGroup() as group:
             for part in parts:
                 group.create_task(part)
-
-    async def _read_extensions(self, take: FactSink) -> None:
-        take(await extensions.read(self._client))
 
     async def _check_storage_versions(
         self, resources: tuple[Resource, ...], take: FactSink
@@ -163,11 +155,9 @@ class LiveScan:
         try:
             async for count, objects in metadata.list_pages(self._client, resource, self._verdicts):
                 take([ScannedCount(what="objects", objects=count), *objects])
-        except KubeRefused as error:
-            if error.code in (404, 405):  # removed since discovery, or not listable
-                return
-            take([UnavailableSource(where=f"live/{resource.name}", why=str(error))])
         except PawlError as error:
+            if isinstance(error, KubeRefused) and error.code in (404, 405):
+                return  # removed since discovery, or not listable
             take([UnavailableSource(where=f"live/{resource.name}", why=str(error))])
 
     async def _read_metrics(self, take: FactSink) -> None:
@@ -175,7 +165,7 @@ class LiveScan:
         if servers is None:
             try:
                 servers = [
-                    ApiServerAddress(host=address, url=f"https://{with_port(address, port)}")
+                    (address, f"https://{with_port(address, port)}")
                     for address, port in await advertised_api_servers(self._client)
                 ]
             except PawlError as error:
@@ -183,7 +173,7 @@ class LiveScan:
                 take([UnavailableSource(where="requests", why=why)])
                 return
         for facts in await asyncio.gather(
-            *(metrics.read(self._client, s.host, s.url) for s in servers)
+            *(metrics.read(self._client, host, url) for host, url in servers)
         ):
             take(facts)
 
@@ -212,6 +202,13 @@ class LiveObjects:
             why = "pawl.yaml has no `etcd` section"
             return tuple(UnavailableSource(where=f"etcd/{r.name}", why=why) for r in resources)
         return await self._stored(resources)
+
+
+async def _forward(where: str, read: Awaitable[tuple[ScanFact, ...]], take: FactSink) -> None:
+    try:
+        take(await read)
+    except PawlError as error:
+        take([UnavailableSource(where=where, why=str(error))])
 
 
 async def _forward_batches(batches: AsyncIterator[tuple[ScanFact, ...]], take: FactSink) -> None:

@@ -12,33 +12,16 @@ import msgspec
 from msgspec import field
 
 from pawl.check.adapters.scan.discovery import Resource
+from pawl.check.ownership import owner_of
 from pawl.check.scan.api_verdicts import ApiVerdicts
 from pawl.check.scan.facts import AppliedManifest, ManagedFieldsEntry, ScannedObject
 from pawl.check.scan.objects import ANNOTATIONS, LAST_APPLIED
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.objects import METADATA_LIST
-from pawl.core.model.kube.api_common import ApiStruct
+from pawl.core.model.kube.api_common import ApiStruct, MetaPart
 
+_FLUX = "kustomize.toolkit.fluxcd.io/"
 _LAST_APPLIED_FIELD_KEY = f'"f:{LAST_APPLIED}"'.encode()
-
-
-class _Annotations(ApiStruct, frozen=True):
-    last_applied: str = field(name=ANNOTATIONS[0], default="")
-    kapp: str = field(name=ANNOTATIONS[1], default="")
-    pawl_owner: str = field(name="pawl.dev/owner", default="")
-    owner: str = field(name="owner", default="")
-    team: str = field(name="team", default="")
-    helm: str = field(name="meta.helm.sh/release-name", default="")
-    helm_namespace: str = field(name="meta.helm.sh/release-namespace", default="")
-    argo: str = field(name="argocd.argoproj.io/tracking-id", default="")
-
-
-class _Labels(ApiStruct, frozen=True):
-    pawl_owner: str = field(name="pawl.dev/owner", default="")
-    owner: str = field(name="owner", default="")
-    team: str = field(name="team", default="")
-    flux: str = field(name="kustomize.toolkit.fluxcd.io/name", default="")
-    flux_namespace: str = field(name="kustomize.toolkit.fluxcd.io/namespace", default="")
 
 
 class _Managed(ApiStruct, frozen=True):
@@ -50,14 +33,8 @@ class _Managed(ApiStruct, frozen=True):
     fields: msgspec.Raw = field(name="fieldsV1", default=msgspec.Raw(b""))
 
 
-class _Meta(ApiStruct, frozen=True):
-    name: str = ""
-    namespace: str = ""
-    annotations: _Annotations | None = None
-    labels: _Labels | None = None
+class _Meta(MetaPart, frozen=True, kw_only=True):
     managed: tuple[_Managed, ...] | None = field(name="managedFields", default=None)
-    deleting: str | None = field(name="deletionTimestamp", default=None)
-    finalizers: tuple[str, ...] | None = None
 
 
 class _Object(ApiStruct, frozen=True):
@@ -83,35 +60,19 @@ def _to_fact(meta: _Meta, resource: Resource, verdicts: ApiVerdicts) -> ScannedO
 
     Almost all objects return None.
     """
-    object_annotations = meta.annotations or _Annotations()
-    managed = meta.managed or ()
-    is_unaffected = verdicts.is_unaffected
-    kind = resource.kind
-    if not (
-        object_annotations.last_applied
-        or object_annotations.kapp
-        or meta.deleting
-        or any(not is_unaffected(m.api_version, kind) for m in managed)
-    ):
+    notes, managed, kind = meta.annotations or {}, meta.managed or (), resource.kind
+    applied = [AppliedManifest(annotation=a, text=notes[a]) for a in ANNOTATIONS if notes.get(a)]
+    is_affected = any(not verdicts.is_unaffected(m.api_version, kind) for m in managed)
+    if not (applied or meta.deleted or is_affected):
         return None
-    labels = meta.labels or _Labels()
-    texts = (
-        (ANNOTATIONS[0], object_annotations.last_applied),
-        (ANNOTATIONS[1], object_annotations.kapp),
-    )
     return ScannedObject(
         api_version=resource.api_version,
         kind=kind,
         namespace=meta.namespace,
         name=meta.name,
-        owner=object_annotations.pawl_owner
-        or object_annotations.owner
-        or object_annotations.team
-        or labels.pawl_owner
-        or labels.owner
-        or labels.team,
-        source=_manifest_source(object_annotations, labels),
-        applied=tuple(AppliedManifest(annotation=a, text=t) for a, t in texts if t),
+        owner=owner_of(meta.annotations, meta.labels),
+        source=_manifest_source(meta),
+        applied=tuple(applied),
         writes=tuple(
             ManagedFieldsEntry(
                 manager=m.manager,
@@ -119,22 +80,21 @@ def _to_fact(meta: _Meta, resource: Resource, verdicts: ApiVerdicts) -> ScannedO
                 api_version=m.api_version,
                 time=m.time,
                 subresource=m.subresource,
-                applied=bool(object_annotations.last_applied)
+                applied=bool(notes.get(LAST_APPLIED))
                 and _LAST_APPLIED_FIELD_KEY in bytes(m.fields),
             )
             for m in managed
         ),
-        deleting=meta.deleting or "",
+        deleting=meta.deleted or "",
         finalizers=meta.finalizers or (),
     )
 
 
-def _manifest_source(object_annotations: _Annotations, labels: _Labels) -> str:
+def _manifest_source(meta: _Meta) -> str:
     """Return the Argo CD, Flux or Helm resource that manages an object, or "" if there is none."""
-    if object_annotations.argo:
-        return f"Argo CD application {object_annotations.argo.partition(':')[0]}"
-    if labels.flux:
-        return f"Flux kustomization {labels.flux_namespace}/{labels.flux}"
-    if object_annotations.helm:
-        return f"Helm release {object_annotations.helm_namespace}/{object_annotations.helm}"
-    return ""
+    notes, labels = meta.annotations or {}, meta.labels or {}
+    if argo := notes.get("argocd.argoproj.io/tracking-id"):
+        return f"Argo CD application {argo.partition(':')[0]}"
+    if flux := labels.get(f"{_FLUX}name"):
+        return f"Flux kustomization {labels.get(f'{_FLUX}namespace', '')}/{flux}"
+    return f"Helm release {meta.helm_release}" if meta.helm_release else ""

@@ -18,7 +18,6 @@ from __future__ import annotations
 import os
 import re
 import secrets
-import threading
 import time
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
@@ -101,7 +100,6 @@ class Cache:
         self._index = root / "index"
         self._tmp = root / "tmp"
         self._verified: dict[Path, tuple[int, int, int]] = {}
-        self._verified_lock = threading.Lock()
 
     def prepare(self) -> None:
         """Create the cache directories with owner-only permissions, or raise ArtifactError."""
@@ -179,7 +177,7 @@ class Cache:
                 ) from error
             finally:
                 temporary.unlink(missing_ok=True)
-            self._mark_verified(target)
+            self._verified[target] = _stamp(target.stat())
             cached[name] = CachedFile(sha256, size, downloads.get(name), packages.get(name))
         entry = Entry(
             component=component,
@@ -285,23 +283,14 @@ class Cache:
             status = path.stat()
         except OSError:
             return f"is missing its file {path.name[:12]}…"
-        stamp = (status.st_ino, status.st_size, status.st_mtime_ns)
-        with self._verified_lock:
-            if self._verified.get(path) == stamp:
-                return None
+        if self._verified.get(path) == _stamp(status):
+            return None
         if status.st_size != cached.size:
             return f"is damaged: {status.st_size} bytes instead of {cached.size}"
         if (actual := sha256_of(path)) != cached.sha256:
             return f"is damaged: SHA-256 {actual[:12]}… instead of {cached.sha256[:12]}…"
-        self._mark_verified(path, stamp)
+        self._verified[path] = _stamp(status)
         return None
-
-    def _mark_verified(self, path: Path, stamp: tuple[int, int, int] | None = None) -> None:
-        if stamp is None:
-            status = path.stat()
-            stamp = (status.st_ino, status.st_size, status.st_mtime_ns)
-        with self._verified_lock:
-            self._verified[path] = stamp
 
     def _lock(self) -> AbstractContextManager[bool]:
         return flock(self.root / "cache.lock")
@@ -311,6 +300,10 @@ class Cache:
 
     def _entry_path(self, component: str, version: str, platform: str) -> Path:
         return self._index / component / version / f"{platform}{self._suffix}"
+
+
+def _stamp(status: os.stat_result) -> tuple[int, int, int]:
+    return status.st_ino, status.st_size, status.st_mtime_ns
 
 
 def _total_bytes(items: list[EntryUsage]) -> int:

@@ -9,6 +9,7 @@ pawl verifies each file with the first of these that is available:
 
 from __future__ import annotations
 
+import shutil
 import tarfile
 from collections.abc import Mapping
 from pathlib import Path
@@ -251,8 +252,7 @@ def _unpack(
                 continue
             target = into / name
             with source, target.open("wb") as out:
-                while chunk := source.read(1 << 20):
-                    out.write(chunk)
+                shutil.copyfileobj(source, out)
             found[name] = target
     if missing := [path for path, name in names_by_path.items() if name not in found]:
         raise SourceUnavailable(f"{archive.name} does not contain {', '.join(missing)}")

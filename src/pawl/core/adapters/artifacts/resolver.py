@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 import anyio
@@ -179,10 +180,8 @@ class Resolver:
         async with lock_with_progress(lock, f"is fetching {release}", progress) as waited:
             if waited and CACHE in self._order:
                 # The process that held the lock has probably just fetched the same artifact.
-                try:
+                with suppress(SourceUnavailable):
                     return await self._from_cache(request, progress)
-                except SourceUnavailable:
-                    pass
             into = self._cache.create_staging_directory()
             try:
                 provided = await source.provide(request, into, progress)

@@ -7,8 +7,9 @@ import re
 
 import msgspec
 
+from pawl.core.adapters.kube.applications import endpoint_slices
 from pawl.core.adapters.kube.client import KubeBusy, KubeClient, KubeRefused
-from pawl.core.adapters.kube.objects import EndpointSlice, VersionInfo
+from pawl.core.adapters.kube.objects import VersionInfo
 from pawl.core.model.endpoints import with_port
 from pawl.core.model.errors import PawlError, Unreachable
 from pawl.core.model.facts.cluster import ApiServer, HealthCheck, Unread
@@ -18,8 +19,6 @@ from pawl.core.model.version import parse_reported_version
 
 _CHECK = re.compile(r"^\[([+-])\](\S+)")
 _GAUGE = "apiserver_current_inflight_requests"
-DEFAULT_ENDPOINT_SLICES = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
-API_SERVICE_SELECTOR = "kubernetes.io/service-name=kubernetes"
 METRICS_SECONDS = 2.0
 """Timeout for an API server's /metrics endpoint. A healthy server responds in about 10 ms.
 
@@ -35,9 +34,7 @@ def api_server_url(host: HostConfig, port: int) -> str:
 async def advertised_api_servers(client: KubeClient) -> tuple[tuple[str, int], ...]:
     """Return the address and port of each API server in the `kubernetes` Service's endpoints."""
     found: dict[str, int] = {}
-    for part in await client.list_all(
-        DEFAULT_ENDPOINT_SLICES, EndpointSlice, {"labelSelector": API_SERVICE_SELECTOR}
-    ):
+    for part in await endpoint_slices(client, "default", "kubernetes"):
         port = next((p.port for p in part.ports or () if p.port), 6443)
         for endpoint in part.endpoints or ():
             found |= dict.fromkeys(endpoint.addresses, port)

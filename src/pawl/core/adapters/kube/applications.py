@@ -10,6 +10,7 @@ import msgspec
 
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.objects import ApiServiceObject, EndpointSlice, WorkloadStatus
+from pawl.core.adapters.kube.paths import segment
 from pawl.core.model.facts.workloads import ApiService
 from pawl.core.model.kube import external_traffic
 from pawl.core.model.kube.api_common import ApiStruct, MetaPart
@@ -82,6 +83,13 @@ def endpoints_of(endpoints: EndpointSlice) -> WatchedEndpoints:
         ),
         nodes=tuple(sys.intern(e.node_name or "") for e in ready),
     )
+
+
+async def endpoint_slices(client: KubeClient, namespace: str, service: str) -> list[EndpointSlice]:
+    """Return the EndpointSlices of one Service. Raises `PawlError` if the list fails."""
+    path = f"/apis/discovery.k8s.io/v1/namespaces/{segment(namespace)}/endpointslices"
+    selector = {"labelSelector": f"{SERVICE_LABEL}={service}"}
+    return await client.list_all(path, EndpointSlice, selector)
 
 
 async def read_unavailable_apis(client: KubeClient) -> tuple[ApiService, ...]:

@@ -29,14 +29,14 @@ from pawl.core.adapters.deadlines import describe_request_failure, http_timeout
 from pawl.core.adapters.kube.list_cache import ListCache
 from pawl.core.adapters.kube.objects import Failure, IgnoredResponse, Page, ScanPage
 from pawl.core.adapters.kube.transport import KubeTransport
-from pawl.core.adapters.kube.watch_cache import WatchCache
+from pawl.core.adapters.kube.watch_cache import ObjectIdentity, WatchCache
 from pawl.core.adapters.served_certificate import served_certificate
 from pawl.core.adapters.transports import TransportFactory, default_transport
 from pawl.core.kubeconfig.context import current_context
 from pawl.core.kubeconfig.credential import CredentialsUnavailable
 from pawl.core.kubeconfig.files import kubeconfig_error
 from pawl.core.kubeconfig.login import Login
-from pawl.core.model.errors import StepFailed, Unreachable
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import Certificate
 from pawl.core.model.json_input import decode_json
 
@@ -46,6 +46,7 @@ PAGE_SIZE = 500
 SCAN_PAGE_BYTES = 2_000_000
 """The target size of a page in a scan, so that large annotations do not increase memory use."""
 FIRST_SCAN_LIMIT, MIN_SCAN_LIMIT, MAX_SCAN_LIMIT = 100, 10, 1000
+CONFLICT_ATTEMPTS = 5
 BUSY_SECONDS = 1.0
 BUSY = (408, 429, 500, 502, 503, 504)
 """HTTP statuses of transient errors. An API server returns 500 for most etcd errors and for
@@ -355,6 +356,39 @@ class KubeClient:
                 return False
             raise
         return True
+
+    async def update(
+        self,
+        path: str,
+        kind: type[T],
+        change: Callable[[T], dict[str, Any] | None],
+        action: str,
+        *,
+        missing_ok: bool = False,
+    ) -> T | None:
+        """Read an object, and apply the merge patch that `change` returns for it, if any.
+
+        The patch has a resource version precondition, and a conflict starts another attempt.
+        `action` completes the error message "cannot ...".
+
+        Returns:
+            The object before the patch, or None if it does not exist and `missing_ok` is set.
+        """
+        for _ in range(CONFLICT_ATTEMPTS):
+            try:
+                body = await self.raw(path)
+            except KubeRefused as error:
+                if error.code == 404 and missing_ok:
+                    return None
+                raise
+            current = self._decode(path, body, kind)
+            if (patch := change(current)) is None:
+                return current
+            version = self._decode(path, body, ObjectIdentity).metadata.resource_version
+            patch.setdefault("metadata", {})["resourceVersion"] = version
+            if await self.done("PATCH", path, patch, 404, 409, patch=True):
+                return current
+        raise Temporary(f"cannot {action}: repeated update conflicts", delay=2.0)
 
     async def _request(
         self,

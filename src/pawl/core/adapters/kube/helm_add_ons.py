@@ -140,9 +140,9 @@ def _product_version(chart: str, part: AddOn) -> str:
 
 def _is_in_release(meta: MetaPart, release: str) -> bool:
     """Return whether Helm or Argo CD deployed an object as part of "NAMESPACE/NAME"."""
+    if meta.helm_release:
+        return release == meta.helm_release
     annotations, labels = meta.annotations or {}, meta.labels or {}
-    if name := annotations.get("meta.helm.sh/release-name"):
-        return release == f"{annotations.get('meta.helm.sh/release-namespace')}/{name}"
     names = (
         annotations.get(f"{_ARGO_CD}tracking-id", "").partition(":")[0].rpartition("_")[2],
         labels.get(f"{_ARGO_CD}instance"),

@@ -34,7 +34,7 @@ from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
 _CONFIG = object_path("kube-system", "ConfigMap", "kubeadm-config")
 CLUSTER_CONFIGURATION_KEY = "ClusterConfiguration"
 """The key in the kubeadm-config ConfigMap that holds the ClusterConfiguration as YAML."""
-CONFLICT_ATTEMPTS = 5
+Patch = dict[str, Any]
 MAX_CONCURRENT_REPLICA_READS = 16
 """Keeps the polls of a hundred drains from occupying all connections, which would delay the renewal
 of the Lease. The connection pool's CPU time per request also grows with its size."""
@@ -70,47 +70,48 @@ class ApiKube:
         The cordon and the annotation are one patch with a resource version precondition, so pawl
         never mistakes a concurrent cordon for its own.
         """
-        for _ in range(CONFLICT_ATTEMPTS):
-            current = await self._node(node)
+
+        def change(current: NodePart) -> Patch | None:
             if current.spec.unschedulable:
-                return (current.metadata.annotations or {}).get(CORDONED_BY) == owner
+                return None
             annotations = {CORDONED_BY: owner, **_scale_down_patch(current, disabled=True)}
-            if await self._patch(current, annotations, {"unschedulable": True}):
-                return True
-        raise Temporary(f"cannot cordon node {node}: repeated update conflicts", delay=2.0)
+            return {"metadata": {"annotations": annotations}, "spec": {"unschedulable": True}}
+
+        before = await self._client.update(node_path(node), NodePart, change, f"cordon node {node}")
+        assert before is not None
+        return not before.spec.unschedulable or _cordoned_by(before) == owner
 
     async def uncordon(self, node: str, owner: str) -> None:
-        for _ in range(CONFLICT_ATTEMPTS):
-            current = await self._client.find(node_path(node), NodePart)
-            if current is None or (current.metadata.annotations or {}).get(CORDONED_BY) != owner:
-                return
+        def change(current: NodePart) -> Patch | None:
+            if _cordoned_by(current) != owner:
+                return None
             annotations = {CORDONED_BY: None, **_scale_down_patch(current, disabled=False)}
-            if await self._patch(current, annotations, {"unschedulable": None}):
-                return
-        raise Temporary(f"cannot uncordon node {node}: repeated update conflicts", delay=2.0)
+            return {"metadata": {"annotations": annotations}, "spec": {"unschedulable": None}}
+
+        await self._update_if_exists(node, change, "uncordon")
 
     async def set_scale_down(self, node: str, *, disabled: bool) -> None:
-        for _ in range(CONFLICT_ATTEMPTS):
-            current = await self._client.find(node_path(node), NodePart)
-            if current is None:
-                return
-            if await self._patch(current, _scale_down_patch(current, disabled=disabled), {}):
-                return
-        raise Temporary(f"cannot annotate node {node}: repeated update conflicts", delay=2.0)
+        def change(current: NodePart) -> Patch:
+            return {"metadata": {"annotations": _scale_down_patch(current, disabled=disabled)}}
+
+        await self._update_if_exists(node, change, "annotate")
 
     async def set_load_balancer_exclusion(self, node: str, *, excluded: bool) -> None:
         key = markers.LOAD_BALANCER_EXCLUSION
         before, after = (None, "pawl") if excluded else ("pawl", None)
-        for _ in range(CONFLICT_ATTEMPTS):
-            current = await self._client.find(node_path(node), NodePart)
-            if current is None or (current.metadata.labels or {}).get(key) != before:
-                return
-            meta = {"resourceVersion": current.metadata.resource_version, "labels": {key: after}}
-            if await self._client.done(
-                "PATCH", node_path(node), {"metadata": meta}, 409, patch=True
-            ):
-                return
-        raise Temporary(f"cannot label node {node}: repeated update conflicts", delay=2.0)
+
+        def change(current: NodePart) -> Patch | None:
+            if (current.metadata.labels or {}).get(key) != before:
+                return None
+            return {"metadata": {"labels": {key: after}}}
+
+        await self._update_if_exists(node, change, "label")
+
+    async def _update_if_exists(
+        self, node: str, change: Callable[[NodePart], Patch | None], verb: str
+    ) -> None:
+        action = f"{verb} node {node}"
+        await self._client.update(node_path(node), NodePart, change, action, missing_ok=True)
 
     async def test_images(
         self, pod: str, node: str, seconds: float, on_poll: Callable[[], None]
@@ -132,43 +133,19 @@ class ApiKube:
         A taint with the same key and effect but a different value belongs to someone else, such as
         the cluster autoscaler. It is never removed, and pawl does not add its own taint next to it.
         """
-        for _ in range(CONFLICT_ATTEMPTS):
-            try:
-                current = await self._node(node)
-            except KubeRefused as error:
-                if error.code == 404 and not present:
-                    return
-                raise
-            raw = await self._client.get(node_path(node), dict[str, Any])
-            taints: list[dict[str, str]] = raw["spec"].get("taints") or []
+
+        def change(current: dict[str, Any]) -> Patch | None:
+            taints: list[dict[str, str]] = current["spec"].get("taints") or []
             same = [t for t in taints if (t["key"], t["effect"]) == (taint.key, taint.effect)]
             exact_matches = [t for t in same if t.get("value", "") == taint.value]
             if (present and same) or (not present and not exact_matches):
-                return
+                return None
             new = {"key": taint.key, "value": taint.value, "effect": taint.effect}
             after = [*taints, new] if present else [t for t in taints if t not in exact_matches]
-            if raw["metadata"]["resourceVersion"] == current.metadata.resource_version and (
-                await self._patch(current, {}, {"taints": after or None})
-            ):
-                return
-        raise Temporary(
-            f"cannot change the taints of node {node}: repeated update conflicts", delay=2.0
-        )
+            return {"spec": {"taints": after or None}}
 
-    async def _node(self, node: str) -> NodePart:
-        return await self._client.get(node_path(node), NodePart)
-
-    async def _patch(
-        self, current: NodePart, annotations: dict[str, str | None], spec: dict[str, Any]
-    ) -> bool:
-        """Patch the node; return False if it has changed since it was read."""
-        metadata: dict[str, Any] = {"resourceVersion": current.metadata.resource_version}
-        if annotations:
-            metadata["annotations"] = annotations
-        body = {"metadata": metadata, "spec": spec}
-        return await self._client.done(
-            "PATCH", node_path(current.metadata.name), body, 409, patch=True
-        )
+        path, action = node_path(node), f"change the taints of node {node}"
+        await self._client.update(path, dict[str, Any], change, action, missing_ok=not present)
 
     async def evict(self, pod: Pod) -> EvictionResult:
         path = object_path(pod.namespace, "Pod", pod.name)
@@ -281,6 +258,10 @@ class ApiKube:
     async def volumes_attached(self, node: str) -> int:
         attached = await self._client.list_all(PATHS["VolumeAttachment"], Attachment, followed=True)
         return sum(a.spec.node_name == node for a in attached)
+
+
+def _cordoned_by(node: NodePart) -> str | None:
+    return (node.metadata.annotations or {}).get(CORDONED_BY)
 
 
 def _scale_down_patch(node: NodePart, *, disabled: bool) -> dict[str, str | None]:

@@ -11,7 +11,6 @@ from typing import Any
 
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.paths import object_path
-from pawl.core.model.errors import Temporary
 from pawl.core.model.facts.markers import (
     OWNER_PREFIX,
     TEMPORARY_CHANGE,
@@ -22,7 +21,6 @@ from pawl.core.model.kube.api_objects import BudgetPart
 from pawl.core.model.kube.kinds import PATHS
 from pawl.core.ports.temporary_changes import TemporaryChange
 
-CONFLICT_ATTEMPTS = 5
 POLICIES = ("IfHealthyBudget", "AlwaysAllow")
 """The valid values of `unhealthyPodEvictionPolicy`.
 
@@ -43,16 +41,14 @@ class ApiTemporaryChanges:
     async def allow_unhealthy(self, namespace: str, budget: str, owner: str) -> None:
         path, run = object_path(namespace, KIND, budget), owner.removeprefix(OWNER_PREFIX)
         marker = {TEMPORARY_CHANGE: "always-allow", TEMPORARY_CHANGE_BY: run}
-        for _ in range(CONFLICT_ATTEMPTS):
-            current = await self._client.get(path, BudgetPart)
+
+        def allow(current: BudgetPart) -> dict[str, Any] | None:
             if marker.items() <= (current.metadata.labels or {}).items():
-                return  # an earlier attempt succeeded, but its response was lost
+                return None  # an earlier attempt succeeded, but its response was lost
             labels = {**marker, TEMPORARY_CHANGE_PREVIOUS: current.spec.unhealthy}
-            if await self._patch(path, current, labels, "AlwaysAllow"):
-                return
-        raise Temporary(
-            f"cannot patch {namespace}/{KIND}/{budget}: repeated update conflicts", delay=2.0
-        )
+            return _patch(labels, "AlwaysAllow")
+
+        await self._client.update(path, BudgetPart, allow, f"patch {namespace}/{KIND}/{budget}")
 
     async def active(self) -> tuple[TemporaryChange, ...]:
         found = []
@@ -72,26 +68,21 @@ class ApiTemporaryChanges:
 
     async def revert(self, change: TemporaryChange) -> None:
         path = object_path(change.namespace, KIND, change.object.partition("/")[2])
-        for _ in range(CONFLICT_ATTEMPTS):
-            current = await self._client.find(path, BudgetPart)
-            if current is None or TEMPORARY_CHANGE not in (current.metadata.labels or {}):
-                return
-            # Keep the policy if another client has changed it since.
-            policy = (
-                change.previous
-                if current.spec.unhealthy == "AlwaysAllow"
-                else current.spec.unhealthy
-            )
-            if await self._patch(path, current, dict.fromkeys(_MARKERS), policy):
-                return
-        raise Temporary(f"cannot revert {change.name}: repeated update conflicts", delay=2.0)
 
-    async def _patch(
-        self, path: str, current: BudgetPart, labels: dict[str, Any], policy: str
-    ) -> bool:
-        """Patch the PDB; return False if it has changed since it was read, or is gone."""
-        body = {
-            "metadata": {"resourceVersion": current.metadata.resource_version, "labels": labels},
-            "spec": {"unhealthyPodEvictionPolicy": policy if policy in POLICIES else None},
-        }
-        return await self._client.done("PATCH", path, body, 404, 409, patch=True)
+        def restore(current: BudgetPart) -> dict[str, Any] | None:
+            if TEMPORARY_CHANGE not in (current.metadata.labels or {}):
+                return None
+            # Keep the policy if another client has changed it since.
+            is_unchanged = current.spec.unhealthy == "AlwaysAllow"
+            policy = change.previous if is_unchanged else current.spec.unhealthy
+            return _patch(dict.fromkeys(_MARKERS), policy)
+
+        action = f"revert {change.name}"
+        await self._client.update(path, BudgetPart, restore, action, missing_ok=True)
+
+
+def _patch(labels: dict[str, Any], policy: str) -> dict[str, Any]:
+    return {
+        "metadata": {"labels": labels},
+        "spec": {"unhealthyPodEvictionPolicy": policy if policy in POLICIES else None},
+    }

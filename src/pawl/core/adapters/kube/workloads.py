@@ -13,10 +13,8 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from pawl.core.adapters.kube.applications import SERVICE_LABEL, endpoints_of
+from pawl.core.adapters.kube.applications import endpoint_slices, endpoints_of
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
-from pawl.core.adapters.kube.objects import EndpointSlice
-from pawl.core.adapters.kube.paths import segment
 from pawl.core.adapters.kube.storage import read_storage
 from pawl.core.adapters.kube.watch_cache import ObjectIdentity
 from pawl.core.formats.workloads.collector import KIND_SCHEMAS, WorkloadCollector
@@ -59,10 +57,8 @@ class ApiWorkloads:
         """Add the ready endpoints to a Service without a selector, if they can be read."""
         if service.selector or service.external_name:
             return service
-        path = f"/apis/discovery.k8s.io/v1/namespaces/{segment(service.namespace)}/endpointslices"
-        selector = {"labelSelector": f"{SERVICE_LABEL}={service.name}"}
         try:
-            slices = await self._client.list_all(path, EndpointSlice, selector)
+            slices = await endpoint_slices(self._client, service.namespace, service.name)
         except PawlError:  # The application health check reports unreadable EndpointSlices.
             return service
         return replace(service, endpoints=tuple(u for s in slices for u in endpoints_of(s).ready))

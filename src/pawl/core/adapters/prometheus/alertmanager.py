@@ -86,7 +86,7 @@ class AlertmanagerSilences:
         return msgspec.structs.replace(silence, id=created.id)
 
     def _decode(self, response: httpx2.Response, into: Any) -> Any:
-        server = f"{self._http.server_name} at {self._http.url}"
+        server = self._http.title
         if response.status_code != 200:
             body = " ".join(response.text.split())[:200]
             raise Unreachable(

@@ -50,6 +50,7 @@ class Http:
     ) -> None:
         self.server_name = server_name
         self.url = url.rstrip("/")
+        self.title = f"{server_name} at {self.url}"
         self._config = config
         self._clock = clock
         self._secret_file = config.password_file or config.token_file
@@ -109,15 +110,14 @@ class Http:
                 )
         except (TimeoutError, httpx2.TimeoutException) as error:
             raise Unreachable(
-                f"{self.server_name} at {self.url} did not respond within "
-                f"{self._config.timeout:g} s"
+                f"{self.title} did not respond within {self._config.timeout:g} s"
             ) from error
         except (httpx2.HTTPError, OSError) as error:  # ssl.SSLError is an OSError
-            message = f"{self.server_name} at {self.url} cannot be reached: {root_cause(error)}"
+            message = f"{self.title} cannot be reached: {root_cause(error)}"
             raise Unreachable(message) from error
         if skew := _clock_skew(response.headers.get("Date", ""), sent_at, self._clock()):
             raise Unreachable(
-                f"the clock of {self.server_name} at {self.url} differs from the local clock by "
+                f"the clock of {self.title} differs from the local clock by "
                 f"{skew:+.0f} s, so its samples cannot be aligned with the run: set up time "
                 "synchronization on both hosts"
             )

@@ -12,9 +12,8 @@ and 563).
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 import httpx2
 import msgspec
@@ -26,7 +25,6 @@ from pawl.core.ports.metrics import MetricsRefused
 from pawl.core.verify.analysis.promql import add_matchers
 from pawl.core.verify.analysis.series import Series, finite
 
-D = TypeVar("D")
 MAX_POINTS = 10_000
 """Points per range request. Prometheus rejects more than 11,000, so longer ranges are split."""
 MAX_ERROR_CHARACTERS = 500
@@ -63,9 +61,7 @@ class PrometheusMetrics:
     async def query(self, query: str, at: float) -> tuple[Series, ...]:
         query = add_matchers(query, self._labels)
         form = {"query": query, "time": f"{at:.3f}", "nocache": "1"}
-        return _parse_series(
-            await self._request("POST", "/api/v1/query", _Data, form), self._http.server_name
-        )
+        return await self._request("/api/v1/query", form)
 
     async def range(self, query: str, start: float, end: float, step: float) -> tuple[Series, ...]:
         query = add_matchers(query, self._labels)
@@ -79,25 +75,20 @@ class PrometheusMetrics:
                 "step": f"{step:g}",
                 "nocache": "1",
             }
-            data = await self._request("POST", "/api/v1/query_range", _Data, form)
-            for s in _parse_series(data, self._http.server_name):
+            for s in await self._request("/api/v1/query_range", form):
                 parts.setdefault(tuple(sorted(s.labels.items())), []).append(s)
             start = until + step
         return tuple(_concatenate(p) for p in parts.values())
 
-    async def _request(
-        self, method: str, path: str, into: type[D], form: dict[str, str] | None = None
-    ) -> D:
-        response = await self._http.request(method, path, form=form)
+    async def _request(self, path: str, form: dict[str, str]) -> tuple[Series, ...]:
+        response = await self._http.request("POST", path, form=form)
         try:
             envelope = decode_json(response.content, _Envelope)
         except msgspec.DecodeError as error:
             if response.status_code != 200:
                 self._raise_error(response, f"HTTP {response.status_code}")
             raise Unreachable(
-                f"{self._http.server_name} at {self._http.url} did not return a Prometheus API "
-                "response: "
-                f"{error}"
+                f"{self._http.title} did not return a Prometheus API response: {error}"
             ) from error
         if envelope.status != "success":
             self._raise_error(
@@ -108,16 +99,14 @@ class PrometheusMetrics:
             partial.append("some storage nodes did not respond")
         if partial:
             raise Unreachable(
-                f"{self._http.server_name} at {self._http.url} returned a partial response: "
+                f"{self._http.title} returned a partial response: "
                 f"{partial[0][:MAX_ERROR_CHARACTERS]}"
             )
         try:
-            return decode_json(envelope.data, into, strict=False)
-        except msgspec.DecodeError as error:
-            raise Unreachable(
-                f"{self._http.server_name} at {self._http.url} returned an invalid response: "
-                f"{error}"
-            ) from error
+            return _parse_series(decode_json(envelope.data, _Data, strict=False))
+        except (msgspec.DecodeError, ValueError) as error:
+            message = f"{self._http.title} returned an invalid response: {error}"
+            raise Unreachable(message) from error
 
     def _raise_error(self, response: httpx2.Response, detail: str) -> NoReturn:
         """Raise `Unreachable` for a transient error, and `MetricsRefused` for any other error.
@@ -125,7 +114,7 @@ class PrometheusMetrics:
         Any 5xx or 429 is transient, as are query timeouts and cancellations, which Prometheus
         reports as 422 or 503.
         """
-        status, server = response.status_code, f"{self._http.server_name} at {self._http.url}"
+        status, server = response.status_code, self._http.title
         if status >= 500 or status == 429 or "timed out" in detail or "canceled" in detail:
             raise Unreachable(f"{server} could not run the query: {detail}")
         fix = {
@@ -139,28 +128,21 @@ class PrometheusMetrics:
         raise MetricsRefused(f"{server} rejected the request (HTTP {status}): {detail}{fix}")
 
 
-def _parse_series(data: _Data, server_name: str) -> tuple[Series, ...]:
-    try:
-        if data.kind == "scalar":
-            at, value = decode_json(data.result, tuple[float, str])
-            results: tuple[_Result, ...] = (_Result(value=(at, value)),)
-        elif data.kind in ("vector", "matrix"):
-            results = decode_json(data.result, tuple[_Result, ...])
-        else:
-            raise MetricsRefused(f"the query returns a {data.kind}, not a numeric time series")
-        series = []
-        for r in results:
-            points = r.values or ((r.value,) if r.value else ())
-            timestamps, values = finite((t for t, _ in points), (_number(v) for _, v in points))
-            if timestamps:
-                series.append(Series(labels=r.metric, at=timestamps, values=values))
-        return tuple(series)
-    except (msgspec.DecodeError, ValueError) as error:
-        raise Unreachable(f"{server_name} returned an invalid response: {error}") from error
-
-
-def _number(text: str) -> float:
-    return {"+Inf": math.inf, "-Inf": -math.inf, "NaN": math.nan}.get(text) or float(text)
+def _parse_series(data: _Data) -> tuple[Series, ...]:
+    if data.kind == "scalar":
+        at, value = decode_json(data.result, tuple[float, str])
+        results: tuple[_Result, ...] = (_Result(value=(at, value)),)
+    elif data.kind in ("vector", "matrix"):
+        results = decode_json(data.result, tuple[_Result, ...])
+    else:
+        raise MetricsRefused(f"the query returns a {data.kind}, not a numeric time series")
+    series = []
+    for r in results:
+        points = r.values or ((r.value,) if r.value else ())
+        timestamps, values = finite((t for t, _ in points), (float(v) for _, v in points))
+        if timestamps:
+            series.append(Series(labels=r.metric, at=timestamps, values=values))
+    return tuple(series)
 
 
 def _concatenate(parts: list[Series]) -> Series:

@@ -40,11 +40,10 @@ class FileLock:
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            note = _read_holder(fd)
             os.close(fd)
-            raise Locked(note) from None
+            raise Locked(self.read()) from None
         self._fd = fd
-        return _read_holder(fd)
+        return self.read()
 
     def note(self, note: LockRecord) -> None:
         """Record the current lock holder in the lock file."""
@@ -78,10 +77,3 @@ class FileLock:
 
     def __exit__(self, *_: object) -> None:
         self.release()
-
-
-def _read_holder(fd: int) -> LockRecord:
-    try:
-        return decode_json(os.pread(fd, 4096, 0), LockRecord)
-    except (msgspec.DecodeError, OSError):
-        return LockRecord()

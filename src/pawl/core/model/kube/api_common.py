@@ -75,6 +75,13 @@ class MetaPart(BriefMeta, frozen=True, kw_only=True):
     finalizers: tuple[str, ...] | None = None
 
     @property
+    def helm_release(self) -> str:
+        """The "namespace/name" of the object's Helm release (Helm 3.2 and newer), or ""."""
+        notes = self.annotations or {}
+        name = notes.get("meta.helm.sh/release-name")
+        return f"{notes.get('meta.helm.sh/release-namespace', '')}/{name}" if name else ""
+
+    @property
     def is_mirror_pod(self) -> bool:
         """Whether a kubelet created this pod object to represent a static pod."""
         return "kubernetes.io/config.mirror" in (self.annotations or ())

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from pawl.app.discovery.read import discover
 from pawl.core.adapters.hosts import Connections, Inventory
 from pawl.core.adapters.hosts.survey import survey
-from pawl.core.adapters.kube.apiserver import DEFAULT_ENDPOINT_SLICES
 from pawl.core.model.errors import ConfigError, Refused
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.machines import HostConfig
@@ -193,7 +192,7 @@ async def run_discovery(
     routes: dict[str, Any] = {
         "/api/v1/namespaces/kube-system/configmaps/kubeadm-config": (200, kubeadm),
         "/api/v1/nodes": (200, {"items": nodes}),
-        DEFAULT_ENDPOINT_SLICES: (200, {"items": []}),
+        "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices": (200, {"items": []}),
     }
     async with fake_api(directory, routes) as (_, kubeconfig):
         await discover(kubeconfig, ssh, balancer=balancer)

@@ -1,1 +1,0 @@
-"""The interfaces to Terraform configurations and Git repositories."""
