@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import sys
 import tempfile
 import time
 from pathlib import Path
@@ -22,9 +23,11 @@ import pawl.core.steps
 from pawl.core.engine.runner import Runner
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
+from support.sim.checksums import plan_with_checksums
 
 APPS = 400
 NEW = "1.37.0"

@@ -27,13 +27,13 @@ from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.scheduling.predict import wall_seconds
-from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.kubernetes.workloads import workload_facts
 from pawl.simulator.virtual import run_virtual
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
+from support.sim.checksums import plan_with_checksums
 from support.sim.rollouts import nodes_in_progress, zoned_cluster
 
 TARGET = Target(kubernetes="1.37.0", only=("nodes",))

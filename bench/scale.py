@@ -55,11 +55,11 @@ from pawl.core.planning import planner
 from pawl.core.scheduling.predict import wall_seconds
 from pawl.core.verify.availability.applications import Applications, Circumstances
 from pawl.core.verify.availability.tracker import Tracker
-from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
+from support.sim.checksums import plan_with_checksums
 from support.sim.clusters import prepare_node_upgrade
 from support.sshd import sshd
 

@@ -22,7 +22,6 @@ from pawl.core.engine.runner import Runner
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
 from pawl.core.ports.observer import ALL_PARTS, Sample
-from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.observer import SimObserver
 from pawl.simulator.virtual import run_virtual
@@ -31,6 +30,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
 import rollout
 
+from support.sim.checksums import plan_with_checksums
 from support.sim.clusters import prepare_node_upgrade
 
 

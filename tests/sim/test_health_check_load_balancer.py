@@ -12,8 +12,8 @@ from pawl.core.model.facts import edits
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.planning import render
-from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster
+from support.sim.checksums import plan_with_checksums
 from support.sim.harness import FULL_UPGRADE, build_plan, run_plan, virtual
 
 SERVERS = [f"cp-{n}" for n in (1, 2, 3)]

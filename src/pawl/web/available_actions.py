@@ -88,18 +88,28 @@ class ActionButton(msgspec.Struct, frozen=True, kw_only=True):
     reason_required: bool = False
 
 
+ABORT = ActionButton(
+    action="abort",
+    label="Abort and revert temporary changes",
+    description="This ends the run permanently, uncordons nodes and returns API servers to the "
+    "load balancer. Upgraded components are not rolled back.",
+    reason_label="Reason for aborting",
+    reason_required=True,
+)
+
+
 def action_buttons(context: ActionContext) -> tuple[ActionButton, ...]:
     """Return the operator actions that are currently available, most likely action first."""
     if context.status.kind in (*COMPLETED, "idle"):
         return ()
     if isinstance(context.plan, ForeignPlan) and not context.alive:
-        return (_abort_button(context),) if context.view.run else ()
+        return (ABORT,) if context.view.run else ()
     buttons = (
         [_pause_button(context)]
         if context.alive and not context.view.paused
         else _start_buttons(context)
     )
-    return (*buttons, _abort_button(context)) if context.view.run else tuple(buttons)
+    return (*buttons, ABORT) if context.view.run else tuple(buttons)
 
 
 def acceptance_buttons(view: RunState) -> tuple[ActionButton, ...]:
@@ -187,14 +197,3 @@ def _start_buttons(context: ActionContext) -> list[ActionButton]:
             )
         )
     return buttons
-
-
-def _abort_button(context: ActionContext) -> ActionButton:
-    return ActionButton(
-        action="abort",
-        label="Abort and revert temporary changes",
-        description="This ends the run permanently, uncordons nodes and returns API servers to the "
-        "load balancer. Upgraded components are not rolled back.",
-        reason_label="Reason for aborting",
-        reason_required=True,
-    )

@@ -115,7 +115,7 @@ def cronjobs(request: RecordedRequest) -> Answer:
                         ),
                         "argocd.argoproj.io/tracking-id": "shop:batch/CronJob:a/both",
                     },
-                    labels={"team": "shop"},
+                    labels={"owner": " ", "team": "shop"},  # A blank owner is no owner.
                 )
             ],
             "",

@@ -17,11 +17,11 @@ from pawl.core.model.events import Approved, Paused, Resumed, RunEnded
 from pawl.core.model.findings import Code, finding
 from pawl.core.model.plan import Plan, Target
 from pawl.core.preflight.plan_evidence import PlanEvidence
-from pawl.simulator.checksums import plan_with_checksums
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.workloads import workload_facts
 from pawl.simulator.virtual import run_virtual
 from support.groups import SKEW_WAIVER
+from support.sim.checksums import plan_with_checksums
 from support.sim.groups import apply_groups
 from support.step_order import out_of_order
 

@@ -59,9 +59,9 @@ from pawl.core.ports.lock import Locked, LockRecord
 from pawl.core.ports.prober import Load
 from pawl.output.live import LiveView, PlainLines, screen_for
 from pawl.simulator import dry_run
-from pawl.simulator.checksums import plan_with_checksums
 from support.cluster_states import cluster, config
 from support.pki import CONFIG, credentials
+from support.sim.checksums import plan_with_checksums
 
 
 class Workspace:

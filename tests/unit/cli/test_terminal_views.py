@@ -23,8 +23,8 @@ from pawl.core.release_data.known_problems import KUBERNETES, fixed_release
 from pawl.output.live import LiveView
 from pawl.output.markdown import print_markdown
 from pawl.output.wrapping import wrap, wrap_sentences
-from pawl.simulator.checksums import plan_with_checksums
 from support.cluster_states import cluster, config
+from support.sim.checksums import plan_with_checksums
 
 STATE = cluster()
 PLAN = plan_with_checksums(STATE, Target(kubernetes="1.37.0", etcd="3.6.14"), config(STATE))

@@ -17,7 +17,7 @@ from pawl.check.adapters.legacy_features import legacy_features
 from pawl.check.adapters.manifests.streams import documents_in
 from pawl.check.changelog.facts import ApiFacts
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
-from pawl.core.adapters.kube.objects import ScanPage
+from pawl.core.adapters.kube.objects import ApiGroup, ScanPage
 from pawl.core.adapters.kube.paths import object_path
 from pawl.core.formats.host_config.documents import document
 from pawl.core.formats.yaml_node import Node, size_limit_error
@@ -29,14 +29,6 @@ from pawl.core.model.kube.kinds import PATHS
 
 _DEVICES = "/apis/resource.k8s.io"
 _LOGS = ("nodes/log", "nodes/*", "*/log", "*")
-
-
-class _Version(msgspec.Struct):
-    groupVersion: str
-
-
-class _Group(msgspec.Struct):
-    preferredVersion: _Version
 
 
 def _is_controller_binding(binding: BindingObject) -> bool:
@@ -99,9 +91,9 @@ async def _log_readers(client: KubeClient) -> tuple[str, ...] | None:
 
 async def _uses_dynamic_resources(client: KubeClient) -> bool | None:
     try:
-        group = await client.get(_DEVICES, _Group)
+        group = await client.get(_DEVICES, ApiGroup)
         for resource in ("deviceclasses", "resourceslices"):
-            path = f"/apis/{group.preferredVersion.groupVersion}/{resource}"
+            path = f"{_DEVICES}/{group.preferred_version.version}/{resource}"
             if (await client.get(path, ScanPage[msgspec.Raw], {"limit": "1"})).items:
                 return True
         return False

@@ -9,6 +9,7 @@ None, and the note falls back to the generic evaluation and requires manual revi
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 
 from pawl.check.changelog.facts import Facts
 from pawl.core.model.facts import kubeadm_flags
@@ -110,40 +111,35 @@ def subordinate_ids(facts: Facts) -> Decision | None:
     return _verdict(invalid, "no kubelet has a subordinate ID range that reaches 4294967295")
 
 
-def _off_by_default(api: str) -> Rule:
-    """Return a function that decides whether a release note applies, for a note about an API that
-    is only served if --runtime-config enables it."""
+def _off_by_default(api: str, facts: Facts) -> Decision | None:
+    """Decide a note about an API that is only served if --runtime-config enables it."""
     group, _, version = api.partition("/")
-
-    def evaluate(facts: Facts) -> Decision | None:
-        servers = [u for u in facts.in_use or () if "kube-apiserver" in u.components]
-        if not facts.flags_read("kube-apiserver") or not servers:
-            return None
-        words = ("api/all", "api/alpha", api)
-        on = [
-            f"kube-apiserver on {u.host} serves the API: "
-            f"{Location(u.host, f.path, f.line)} sets "
-            f"--runtime-config={f.value}"
-            for u in servers
-            for f in u.of("kube-apiserver")
-            if f.name == "runtime-config"
-            and any(
-                part.partition("=")[0].startswith(words)
-                and parse_bool(part.partition("=")[2]) is not False
-                for part in f.value.split(",")
-            )
-        ]
-        return _verdict(
-            on,
-            f"{group} {version} is disabled by default, and none of the {len(servers)} API servers "
-            "enables it",
+    servers = [u for u in facts.in_use or () if "kube-apiserver" in u.components]
+    if not facts.flags_read("kube-apiserver") or not servers:
+        return None
+    words = ("api/all", "api/alpha", api)
+    on = [
+        f"kube-apiserver on {u.host} serves the API: "
+        f"{Location(u.host, f.path, f.line)} sets "
+        f"--runtime-config={f.value}"
+        for u in servers
+        for f in u.of("kube-apiserver")
+        if f.name == "runtime-config"
+        and any(
+            part.partition("=")[0].startswith(words)
+            and parse_bool(part.partition("=")[2]) is not False
+            for part in f.value.split(",")
         )
+    ]
+    return _verdict(
+        on,
+        f"{group} {version} is disabled by default, and none of the {len(servers)} API servers "
+        "enables it",
+    )
 
-    return evaluate
 
-
-RULES[138572] = _off_by_default("scheduling.k8s.io/v1alpha2")
-RULES[134784] = _off_by_default("storagemigration.k8s.io/v1alpha1")
+RULES[138572] = partial(_off_by_default, "scheduling.k8s.io/v1alpha2")
+RULES[134784] = partial(_off_by_default, "storagemigration.k8s.io/v1alpha1")
 
 
 @rule(117119)
@@ -211,17 +207,14 @@ def _only_rbac(facts: Facts) -> bool:
     return True
 
 
-def _removed_flag_rule(component: str, flag: str) -> Rule:
-    def evaluate(facts: Facts) -> Decision | None:
-        if not facts.flags_read(component):
-            return None
-        return _verdict(facts.flag(flag, {component}), f"no {component} runs with --{flag}")
-
-    return evaluate
+def _removed_flag_rule(component: str, flag: str, facts: Facts) -> Decision | None:
+    if not facts.flags_read(component):
+        return None
+    return _verdict(facts.flag(flag, {component}), f"no {component} runs with --{flag}")
 
 
-RULES[122082] = _removed_flag_rule("kubelet", "keep-terminated-pod-volumes")
-RULES[130161] = _removed_flag_rule("kubelet", "cloud-config")
+RULES[122082] = partial(_removed_flag_rule, "kubelet", "keep-terminated-pod-volumes")
+RULES[130161] = partial(_removed_flag_rule, "kubelet", "cloud-config")
 
 
 @rule(133779)
@@ -261,25 +254,20 @@ def static_pod_references(facts: Facts) -> Decision | None:
 
 # 1.36: kubeadm no longer mounts the FlexVolume directory for the controller manager. The note
 # applies only to clusters that pass this flag.
-RULES[136423] = _removed_flag_rule("kube-controller-manager", "flex-volume-plugin-dir")
+RULES[136423] = partial(_removed_flag_rule, "kube-controller-manager", "flex-volume-plugin-dir")
 
 
-def _opt_in(gate: str) -> Rule:
-    """Return a function that decides whether a release note applies, for a note that only matters
-    if a feature gate that is off by default is set."""
-
-    def evaluate(facts: Facts) -> Decision | None:
-        if not facts.settings_read(*CONTROL_PLANE, "kubelet"):
-            return None
-        return _verdict(
-            facts.gate(gate), f"no component sets the feature gate {gate}, which is off by default"
-        )
-
-    return evaluate
+def _opt_in(gate: str, facts: Facts) -> Decision | None:
+    """Decide a note that only matters if a feature gate that is off by default is set."""
+    if not facts.settings_read(*CONTROL_PLANE, "kubelet"):
+        return None
+    return _verdict(
+        facts.gate(gate), f"no component sets the feature gate {gate}, which is off by default"
+    )
 
 
-RULES[126108] = _opt_in("RecoverVolumeExpansionFailure")
-RULES[130711] = _opt_in("ReduceDefaultCrashLoopBackOffDecay")
+RULES[126108] = partial(_opt_in, "RecoverVolumeExpansionFailure")
+RULES[130711] = partial(_opt_in, "ReduceDefaultCrashLoopBackOffDecay")
 
 
 @rule(134298, 134744)
@@ -405,56 +393,48 @@ def token_cache_type(facts: Facts) -> Decision | None:
     return _verdict([], f"no kubelet runs with --{name}")
 
 
-def _removed_apis(minor: str) -> Rule:
-    """Return the rule for the note that lists the APIs that a minor version stops serving."""
-
-    def evaluate(facts: Facts) -> Decision | None:
-        if facts.scan is None:
-            return None
-        uses = [
-            f"{found.subject}: {found.message}"
-            for found in facts.scan
-            if found.code in (Code.API_REMOVED, Code.KIND_DROPPED) and found.minor == minor
-        ]
-        return _verdict(uses, f"the scan found no use of an API that {minor} removes")
-
-    return evaluate
+def _removed_apis(minor: str, facts: Facts) -> Decision | None:
+    """Decide the note that lists the APIs that a minor version stops serving."""
+    if facts.scan is None:
+        return None
+    uses = [
+        f"{found.subject}: {found.message}"
+        for found in facts.scan
+        if found.code in (Code.API_REMOVED, Code.KIND_DROPPED) and found.minor == minor
+    ]
+    return _verdict(uses, f"the scan found no use of an API that {minor} removes")
 
 
-RULES[108797] = _removed_apis("1.25")
-RULES[111973] = _removed_apis("1.26")
+RULES[108797] = partial(_removed_apis, "1.25")
+RULES[111973] = partial(_removed_apis, "1.26")
 
 
-def _legacy_feature(name: str, cloud_provider: str = "") -> Rule:
-    """Return the rule for a note about one of `ApiFacts.legacy_features`, and about the in-tree
-    cloud provider that was removed with it, if any."""
-
-    def evaluate(facts: Facts) -> Decision | None:
-        features = facts.api.legacy_features
-        uses = [f"{user} uses {name}" for user in (features or {}).get(name, ())]
-        uses += [
-            f"{flag.component} on {use.host} runs with --cloud-provider={cloud_provider}"
-            for use in facts.in_use or ()
-            for flag in use.flags
-            if cloud_provider and (flag.name, flag.value) == ("cloud-provider", cloud_provider)
-        ]
-        if not uses and (features is None or (cloud_provider and not facts.files_read)):
-            return None
-        flags = f", and no component runs with --cloud-provider={cloud_provider}"
-        return _verdict(uses, f"no object depends on {name}{flags if cloud_provider else ''}")
-
-    return evaluate
+def _legacy_feature(name: str, facts: Facts, cloud_provider: str = "") -> Decision | None:
+    """Decide a note about one of `ApiFacts.legacy_features`, and about the in-tree cloud provider
+    that was removed with it, if any."""
+    features = facts.api.legacy_features
+    uses = [f"{user} uses {name}" for user in (features or {}).get(name, ())]
+    uses += [
+        f"{flag.component} on {use.host} runs with --cloud-provider={cloud_provider}"
+        for use in facts.in_use or ()
+        for flag in use.flags
+        if cloud_provider and (flag.name, flag.value) == ("cloud-provider", cloud_provider)
+    ]
+    if not uses and (features is None or (cloud_provider and not facts.files_read)):
+        return None
+    flags = f", and no component runs with --cloud-provider={cloud_provider}"
+    return _verdict(uses, f"no object depends on {name}{flags if cloud_provider else ''}")
 
 
-RULES[111618] = _legacy_feature("flocker")
-RULES[111619] = _legacy_feature("quobyte")
-RULES[111620] = _legacy_feature("storageos")
-RULES[112015] = _legacy_feature("glusterfs")
-RULES[67782] = _legacy_feature("cinder", "openstack")
-RULES[115838] = _legacy_feature("aws-ebs", "aws")
-RULES[116255] = _legacy_feature("IPv6DualStack")
-RULES[118143] = _legacy_feature("cephfs")
-RULES[118303] = RULES[118552] = _legacy_feature("rbd")
+RULES[111618] = partial(_legacy_feature, "flocker")
+RULES[111619] = partial(_legacy_feature, "quobyte")
+RULES[111620] = partial(_legacy_feature, "storageos")
+RULES[112015] = partial(_legacy_feature, "glusterfs")
+RULES[67782] = partial(_legacy_feature, "cinder", cloud_provider="openstack")
+RULES[115838] = partial(_legacy_feature, "aws-ebs", cloud_provider="aws")
+RULES[116255] = partial(_legacy_feature, "IPv6DualStack")
+RULES[118143] = partial(_legacy_feature, "cephfs")
+RULES[118303] = RULES[118552] = partial(_legacy_feature, "rbd")
 
 # 1.25: KMS encryption changes its cipher.
-RULES[111119] = _removed_flag_rule("kube-apiserver", "encryption-provider-config")
+RULES[111119] = partial(_removed_flag_rule, "kube-apiserver", "encryption-provider-config")

@@ -79,31 +79,25 @@ class Facts:
                 for flag in installed.flags:
                     name = flag.lstrip("-").partition("=")[0]
                     self._flags.setdefault(name, []).append((installed.component, host.name))
-                for gate, value in parse_feature_gates(installed.flags).items():
-                    word = str(value).lower()
-                    self._record_gate(
-                        gate, f"{installed.component} on {host.name} sets {gate}={word}"
-                    )
+                self._record_gates(installed.component, host.name, installed.flags)
         for use in self.all_configurations:
             for flag_use in use.flags:
                 users = self._flags.setdefault(flag_use.name, [])
                 if (flag_use.component, use.host) not in users:
                     users.append((flag_use.component, use.host))
-                for gate, value in parse_feature_gates([flag_use.flag]).items():
-                    word = str(value).lower()
-                    self._record_gate(
-                        gate, f"{flag_use.component} on {use.host} sets {gate}={word}"
-                    )
+                self._record_gates(flag_use.component, use.host, [flag_use.flag])
             for document in use.documents:
                 for setting in document.settings:
                     head, _, gate = setting.key.rpartition(".")
                     if head == "featureGates":
-                        word = setting.value.lower()
-                        self._record_gate(
-                            gate, f"{document.component} on {use.host} sets {gate}={word}"
-                        )
+                        self._record_gate(document.component, use.host, gate, setting.value)
 
-    def _record_gate(self, gate: str, message: str) -> None:
+    def _record_gates(self, component: str, host: str, flags: Iterable[str]) -> None:
+        for gate, value in parse_feature_gates(flags).items():
+            self._record_gate(component, host, gate, str(value))
+
+    def _record_gate(self, component: str, host: str, gate: str, value: str) -> None:
+        message = f"{component} on {host} sets {gate}={value.lower()}"
         messages = self._gates.setdefault(gate, [])
         if message not in messages:
             messages.append(message)

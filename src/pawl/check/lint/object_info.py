@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pawl.check.lint.finding import LintFinding
-from pawl.check.ownership import OWNER_KEYS
+from pawl.check.ownership import OWNER_KEYS, owner_of
 from pawl.core.formats.yaml_node import Node
 from pawl.core.model.findings import Severity
 
@@ -37,6 +37,7 @@ class ObjectInfo:
         self, rule: str, severity: Severity, message: str, *, line: int = 0, **more: object
     ) -> LintFinding:
         api_version_node = self.node.get("apiVersion")
+        owner = owner_of(_strings(self.node, "annotations"), _strings(self.node, "labels"))
         return LintFinding(
             code=rule,
             severity=severity,
@@ -46,16 +47,11 @@ class ObjectInfo:
             kind=self.kind,
             namespace=self.node.text("metadata", "namespace"),
             name=self.node.text("metadata", "name") or self.node.text("metadata", "generateName"),
-            owner=owner_of(self.node) or self.owner,
+            owner=owner or self.owner,
             message=message if not self.embedded_in else f"{message} (in {self.embedded_in})",
             **more,  # type: ignore[arg-type]
         )
 
 
-def owner_of(node: Node) -> str:
-    """Return the owner from an object's annotations or labels, or "" if it has none."""
-    for section in ("annotations", "labels"):
-        for name in OWNER_KEYS:
-            if found := node.text("metadata", section, name):
-                return found
-    return ""
+def _strings(node: Node, section: str) -> dict[str, str]:
+    return {key: node.text("metadata", section, key) for key in OWNER_KEYS}

@@ -241,3 +241,6 @@ def _case(f: LintFinding) -> str:
     # Jenkins publishes any file that test output references as [[ATTACHMENT|FILE]].
     body = body.replace("[[ATTACHMENT", "[\\u005bATTACHMENT")
     return f"{head}<system-out>{html(f'{f.severity}: ')}{body}</system-out></testcase>"
+
+
+FORMATS = {"text": text, "markdown": markdown, "junit": junit}

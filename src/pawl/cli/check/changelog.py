@@ -13,6 +13,7 @@ from pawl.cli import exit_codes
 from pawl.cli.dash import MAY_BE_DASH
 from pawl.cli.options import OUTPUT, WAIVERS, Waivers
 from pawl.cli.tabular import document
+from pawl.core.model.errors import ConfigError
 
 if TYPE_CHECKING:
     from pawl.check.changelog.facts import Facts
@@ -80,7 +81,6 @@ def changelog(
     from pawl.app.check.waivers import acknowledge, load_acknowledgments
     from pawl.check.changelog import render
     from pawl.check.changelog.applicability import evaluate_notes
-    from pawl.core.model.errors import ConfigError
     from pawl.core.model.release_notes import Checklist
     from pawl.core.release_data.store import default_release_data
 
@@ -140,7 +140,6 @@ def _build_acknowledgments(
     ids: tuple[str, ...], valid_ids: set[str], by: str, note: str
 ) -> tuple[Acknowledgement, ...]:
     from pawl.core.model.dates import iso_date
-    from pawl.core.model.errors import ConfigError
     from pawl.core.model.release_notes import Acknowledgement
 
     problems = [f"--ack {name}: no release note with this ID exists between these versions"

@@ -11,7 +11,8 @@ from cyclopts import Parameter
 
 from pawl.cli import exit_codes
 from pawl.cli.options import OUTPUT, ConfigFile, Context, Kubeconfig, Waivers
-from pawl.cli.tabular import document, emit, print_table
+from pawl.cli.tabular import document, print_table
+from pawl.core.model.errors import ConfigError
 from pawl.core.model.similar_findings import merge_similar, merge_unread
 
 if TYPE_CHECKING:
@@ -76,6 +77,7 @@ def inventory(
     from pawl.app.check.api_only import open_cluster
     from pawl.app.check.inventory import load_ownership, take_inventory
     from pawl.app.check.waivers import load, load_if_exists
+    from pawl.check.inventory import render
     from pawl.check.ports.scan import AuditLogs
     from pawl.core.release_data.queries import require_known_minor
     from pawl.core.release_data.store import default_release_data
@@ -101,27 +103,14 @@ def inventory(
             )
 
     result = anyio.run(run)
-    sys.stdout.write(render_inventory(result, output))
+    if output == "table":
+        print_inventory(result)
+    elif output == "json" or output == "yaml":
+        sys.stdout.write(document(result, output))
+    else:
+        formats = {"csv": render.as_csv, "markdown": render.markdown, "html": render.page}
+        sys.stdout.write(formats[output](result))
     return result.exit_code
-
-
-def render_inventory(result: Inventory, output: Output) -> str:
-    """Return the inventory in the requested format. A table is printed directly, and "" is
-    returned."""
-    from pawl.check.inventory import render
-
-    match output:
-        case "json" | "yaml":
-            return document(result, output)
-        case "csv":
-            return render.as_csv(result)
-        case "markdown":
-            return render.markdown(result)
-        case "html":
-            return render.page(result)
-        case "table":
-            print_inventory(result)
-            return ""
 
 
 def print_inventory(result: Inventory) -> None:
@@ -156,7 +145,6 @@ def print_build_info(paths: tuple[Path, ...], output: Output) -> int:
     """
     from pawl.core.adapters.go_binary import binaries
     from pawl.core.formats.go_build_info import client_go_minor
-    from pawl.core.model.errors import ConfigError
 
     if output not in ("table", "json", "yaml"):
         raise ConfigError("pawl check inventory --binary", ["only supports -o table, json or yaml"])
@@ -173,7 +161,7 @@ def print_build_info(paths: tuple[Path, ...], output: Output) -> int:
         print(f"pawl: {failure}", file=sys.stderr)
     code = exit_codes.INCOMPLETE if errors else exit_codes.DONE
     if output != "table":
-        emit(build_info, (), output)
+        sys.stdout.write(document(build_info, output))
         return code
     headers = ("path", "main", "version", "go", "client_go", "kubernetes", "controller_runtime")
     print_table(

@@ -103,19 +103,12 @@ def lint(
         objects=linter.objects,
     )
     report = waive.apply(report, rule_waivers, iso_date(time.time()))
-    match output:
-        case "json":
-            out = document(report, "json")
-        case "sarif":
-            cwd = Path.cwd()
-            root = next((d for d in (cwd, *cwd.parents) if (d / ".git").exists()), cwd)
-            out = render.sarif(report, __version__, root=str(root), working_directory=str(cwd))
-        case "junit":
-            out = render.junit(report)
-        case "markdown":
-            out = render.markdown(report)
-        case _:
-            out = render.text(report)
+    if output == "sarif":
+        cwd = Path.cwd()
+        root = next((d for d in (cwd, *cwd.parents) if (d / ".git").exists()), cwd)
+        out = render.sarif(report, __version__, root=str(root), working_directory=str(cwd))
+    else:
+        out = document(report, "json") if output == "json" else render.FORMATS[output](report)
     sys.stdout.write(out)
     code = report.exit_code
     return exit_codes.DONE if code == exit_codes.FINDINGS and fail_on == "blockers" else code

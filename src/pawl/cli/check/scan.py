@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 from cyclopts import Parameter
 
+from pawl import __version__
 from pawl.cli import exit_codes
 from pawl.cli.options import OUTPUT, Context, Corrections, Kubeconfig, Waivers
 from pawl.cli.tabular import document
@@ -82,7 +83,6 @@ def scan(
     """
     import anyio
 
-    from pawl import __version__
     from pawl.app.check.api_only import open_cluster
     from pawl.app.check.notify import scan_and_notify
     from pawl.app.check.release_data import load_release_data
@@ -140,21 +140,12 @@ class _PrintingNotifier:
 
 def render_report(report: Report, output: Output) -> str:
     """Render the scan report in the requested format."""
-    from pawl import __version__
     from pawl.check.lint import render
     from pawl.check.scan.rules import RULES
     from pawl.core.model.findings import Code
 
-    match output:
-        case "json":
-            return document(report, "json")
-        case "sarif":
-            reported = {found.code for found in report.findings}
-            titles = {str(code): code.text.title for code in Code if code in reported}
-            return render.sarif(report, __version__, RULES | titles)
-        case "junit":
-            return render.junit(report)
-        case "markdown":
-            return render.markdown(report)
-        case "text":
-            return render.text(report)
+    if output == "sarif":
+        reported = {found.code for found in report.findings}
+        titles = {str(code): code.text.title for code in Code if code in reported}
+        return render.sarif(report, __version__, RULES | titles)
+    return document(report, "json") if output == "json" else render.FORMATS[output](report)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import shutil
 import time
 from functools import partial
 from pathlib import Path
@@ -19,6 +17,7 @@ from pawl.core.adapters.artifacts.cache import PRUNE_GRACE_SECONDS, EntryUsage
 from pawl.core.adapters.artifacts.catalog import BUNDLES, COMPONENTS
 from pawl.core.adapters.artifacts.factory import artifact_store
 from pawl.core.adapters.artifacts.local import LocalDirectory
+from pawl.core.adapters.files import write_atomic
 from pawl.core.model.errors import ArtifactError, ConfigError
 from pawl.core.model.plural import counted
 from pawl.core.model.settings.artifacts import ArtifactsConfig
@@ -232,15 +231,8 @@ def _load_optional_config(given: Path | None) -> Config | None:
 
 def copy_binaries(artifact: Artifact, directory: Path) -> None:
     """Copy an artifact's binaries into a directory, writing each file atomically."""
-    directory.mkdir(parents=True, exist_ok=True)
     for file in artifact.files:
-        temporary = directory / f".{file.name}.{os.getpid()}"
-        try:
-            shutil.copyfile(file.path, temporary)
-            temporary.chmod(0o755)
-            temporary.replace(directory / file.name)
-        finally:
-            temporary.unlink(missing_ok=True)
+        write_atomic(directory / file.name, file.path.read_bytes(), 0o755)
 
 
 _COLUMNS = ("component", "version", "platform", "size", "used", "source")

@@ -173,7 +173,9 @@ def init(
     if context or _requires_merge(files):
         source = _save_context(files, context, output, force=force)
     if hosts is not None:
-        return _write_draft(output, _draft_from_host_list(hosts, source, cluster))
+        if _write(output, _draft_from_host_list(hosts, source, cluster)):
+            print(f"wrote {output}; next: fix its TODOs, then `pawl config check`")
+        return 0
     base = Path.cwd() if to_stdout else output.parent.resolve()
     if no_ssh:
         module = _terraform_settings(terraform, var_file, base) if terraform else {}
@@ -320,12 +322,8 @@ def _write_without_ssh(
         for name, value in found.config.items()
     }
     data |= {"backup": {"directory": "backups"}} if etcd else {}
-    written = draft.render_config(data, found.notes)
-    if str(output) == "-":
-        print(written, end="")
+    if not _write(output, draft.render_config(data, found.notes)):
         return 0
-    write_atomic(output, written.encode(), 0o644)
-    _remember_config_path(output)
     roles = Counter(host.roles[0] for host in found.hosts)
     counted = ", ".join(f"{number} {role}" for role, number in sorted(roles.items()))
     print(f"wrote {output}: cluster {data['cluster']} with {counted or 'no nodes'}")
@@ -392,8 +390,7 @@ def _discover_and_write(
     ).items():
         path.parent.mkdir(mode=0o700, exist_ok=True)
         write_atomic(path, text.encode())
-    write_atomic(output, written.encode(), 0o644)
-    _remember_config_path(output)
+    _write(output, written)
     _print_summary(output, config, notes)
     load_config(output)
     print(NEXT_COMMANDS)
@@ -416,21 +413,15 @@ def certificate_files(
     return files
 
 
-def _write_draft(output: Path, written: str) -> int:
-    """Write or print a draft pawl.yaml that was generated from a list of hosts."""
+def _write(output: Path, text: str) -> bool:
+    """Write pawl.yaml and return True, or print it if `output` is "-"."""
     if str(output) == "-":
-        print(written, end="")
-        return 0
-    write_atomic(output, written.encode(), 0o644)
-    _remember_config_path(output)
-    print(f"wrote {output}; next: fix its TODOs, then `pawl config check`")
-    return 0
-
-
-def _remember_config_path(output: Path) -> None:
-    """Add `--config` to suggested commands if pawl.yaml was not written to the default path."""
+        print(text, end="")
+        return False
+    write_atomic(output, text.encode(), 0o644)
     if output.absolute() != Path("pawl.yaml").absolute():
         suggested.remember_options({"--config": str(output)})
+    return True
 
 
 def _print_summary(output: Path, config: dict[str, Any], notes: Sequence[str]) -> None:

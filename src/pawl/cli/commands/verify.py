@@ -25,7 +25,7 @@ from pawl.core.model.verification import (
     MetricResult,
 )
 from pawl.core.verify.analysis import charts, replay
-from pawl.core.verify.analysis.checks import format_value
+from pawl.core.verify.analysis.checks import MetricCheck, format_value
 from pawl.core.verify.analysis.pack import worst
 from pawl.core.verify.analysis.replay import MAX_FALSE_ALARM_RATE
 from pawl.core.verify.analysis.results import WORST_FIRST
@@ -241,9 +241,7 @@ async def list_checks(*, output: Output = "table", config: ConfigFile = None) ->
             "check": g.name,
             "kind": g.kind,
             "by": g.by,
-            "allowed": _format_threshold(
-                g.kind, g.direction, g.ratio, g.ratio_down, g.limit, g.unit
-            ),
+            "allowed": _format_threshold(g),
             "query": " ".join(g.query.split()),
             "description": g.why,
         }
@@ -300,14 +298,12 @@ async def pack(
     return {"pass": 0, "fail": 1, "error": 3, "none": 3}[worst(outcomes)]
 
 
-def _format_threshold(
-    kind: str, direction: str, ratio: float, ratio_down: float, limit: float, unit: object
-) -> str:
-    if kind == "limit":
-        sign = "≥" if direction == "down" else "≤"
-        return f"{sign} {format_value(limit, unit)}"  # type: ignore[arg-type]
-    if kind == "trend":
-        return f"+{ratio - 1:.0%} an hour"
-    up = f"×{ratio:g}" if direction != "down" else ""
-    down = f"×{ratio_down:g}" if direction != "up" else ""
+def _format_threshold(check: MetricCheck) -> str:
+    if check.kind == "limit":
+        sign = "≥" if check.direction == "down" else "≤"
+        return f"{sign} {format_value(check.limit, check.unit)}"
+    if check.kind == "trend":
+        return f"+{check.ratio - 1:.0%} an hour"
+    up = f"×{check.ratio:g}" if check.direction != "down" else ""
+    down = f"×{check.ratio_down:g}" if check.direction != "up" else ""
     return " to ".join(p for p in (down, up) if p)

@@ -13,6 +13,7 @@ from cyclopts import Parameter
 from pawl.cli import exit_codes
 from pawl.cli.options import OUTPUT, ConfigFile
 from pawl.cli.tabular import document
+from pawl.core.model.errors import ConfigError
 
 if TYPE_CHECKING:
     from pawl.app.planning.workloads import WorkloadSnapshot
@@ -71,7 +72,6 @@ def preview(
     """Validate the options, call `read` to load the cluster's workloads, print how their pods would
     be moved off the nodes, and return the exit code."""
     from pawl.app.planning.workloads import plan_moves
-    from pawl.core.model.errors import ConfigError
 
     if surge and surge != "all" and not (surge.isdecimal() and int(surge) > 0):
         raise ConfigError("--surge", [f"{surge} is neither a number of nodes nor `all`"])
@@ -99,7 +99,6 @@ def preview(
 def _resolve_release(text: str) -> str:
     """Resolve a minor version to its newest known release. Exact releases are returned as is."""
     from pawl.app.planning.releases import known_releases
-    from pawl.core.model.errors import ConfigError
     from pawl.core.model.version import Minor, Version
     from pawl.core.release_data.rows import latest_patches_by_minor
     from pawl.core.release_data.store import default_release_data

@@ -69,8 +69,7 @@ def parse_feature_gates(flags: Iterable[str]) -> dict[str, bool]:
         name, _, value = flag.lstrip("-").partition("=")
         if name == "feature-gates":
             for item in value.strip("\"'").split(","):
-                gate, _, text = item.strip().rpartition(":")  # since 1.31: "kubelet:Gate=true"
-                del gate
+                text = item.strip().rpartition(":")[2]  # since 1.31: "kubelet:Gate=true"
                 gate_name, _, setting = text.partition("=")
                 if gate_name:
                     gates[gate_name] = parse_bool(setting) is not False

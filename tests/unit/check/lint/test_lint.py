@@ -677,6 +677,11 @@ def test_owners_come_from_annotations_labels_and_codeowners(tmp_path: Path) -> N
     assert [f.owner for f in linter.findings] == ["@apps", "blue"]
 
 
+def test_blank_owner_annotation_does_not_hide_the_team_label() -> None:
+    linter = linted(CRONJOB + '  annotations: {owner: " "}\n  labels: {team: blue}\n')
+    assert [f.owner for f in linter.findings] == ["blue"]
+
+
 def test_waiver_is_shown_counts_as_warning_and_expires() -> None:
     entry = {"rule": "api-removed", "owner": "ada", "expires": "2026-12-31", "reason": "goes soon",
              "kind": "CronJob"}  # fmt: skip

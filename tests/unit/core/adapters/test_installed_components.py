@@ -13,8 +13,8 @@ from pawl.core.model.facts.cluster import Host, Installed, Node, ProcessState
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
-from pawl.simulator.checksums import plan_with_checksums
 from support.cluster_states import cluster, config
+from support.sim.checksums import plan_with_checksums
 
 UP = Target(kubernetes="1.37.0", etcd="3.6.14")
 OWN = "ip-10-0-0-11"

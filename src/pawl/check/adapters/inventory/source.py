@@ -31,7 +31,8 @@ from pawl.core.adapters.kube.paths import object_path
 from pawl.core.adapters.kube.reader import source_reader
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.kube.api_objects import ConfigMapPart, NamespacePart
+from pawl.core.model.kube.api_common import ApiObject
+from pawl.core.model.kube.api_objects import ConfigMapPart
 from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.version import Version
 
@@ -76,7 +77,7 @@ class LiveInventory:
         list_all = self._client.list_all
         accounts, namespaces, crds = await asyncio.gather(
             part("service accounts", list_all(PATHS["ServiceAccount"], Account), []),
-            part("namespaces", list_all(PATHS["Namespace"], NamespacePart), []),
+            part("namespaces", list_all(PATHS["Namespace"], ApiObject), []),
             part(
                 "custom resource definitions",
                 list_all(PATHS["CustomResourceDefinition"], CrdObject, CRD_PAGE_QUERY),

@@ -25,7 +25,7 @@ from pawl.core.adapters.kube.applications import endpoint_slices, endpoints_of
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.objects import ApiServiceObject, IgnoredResponse
 from pawl.core.adapters.kube.paths import object_path
-from pawl.core.model.kube.api_objects import HookServicePart, HooksPart
+from pawl.core.model.kube.api_objects import HooksPart, ObjectRef
 from pawl.core.model.kube.kinds import PATHS
 
 WEBHOOK_KINDS = ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
@@ -122,7 +122,7 @@ async def read_admission_webhooks(client: KubeClient) -> tuple[ScanFact, ...]:
     return tuple(facts)
 
 
-async def _read_backend(client: KubeClient, service: HookServicePart) -> Backend:
+async def _read_backend(client: KubeClient, service: ObjectRef) -> Backend:
     """Check whether a webhook's Service exists, and count its ready endpoints."""
     try:
         await client.get(object_path(service.namespace, "Service", service.name), IgnoredResponse)

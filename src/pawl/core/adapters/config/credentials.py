@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from pawl.core.adapters.config import semantics
 from pawl.core.adapters.config.semantics import resolve_path
 from pawl.core.kubeconfig.context import current_context
 from pawl.core.kubeconfig.tls import expiry_problem
@@ -38,13 +39,10 @@ def problems_of(data: Mapping[str, Any], base: Path) -> Iterator[str]:
 
 def _existing_files(data: Mapping[str, Any], name: str, base: Path) -> dict[str, Path]:
     """Return the existing credential files of a pawl.yaml section, by setting name."""
-    section = data.get(name)
-    if not isinstance(section, Mapping):
-        return {}
     paths = {
         key: resolve_path(base, given)
         for key in ("key", "known_hosts", "ca", "cert", "kubeconfig")
-        if isinstance(given := section.get(key), str) and given
+        if isinstance(given := semantics.section(data, name).get(key), str) and given
     }
     return {key: path for key, path in paths.items() if path.is_file()}
 

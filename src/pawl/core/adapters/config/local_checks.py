@@ -7,7 +7,6 @@ generating a report, listing runs and pausing a run do not.
 
 from __future__ import annotations
 
-import ipaddress
 import socket
 import stat
 from collections.abc import Iterator, Mapping
@@ -18,6 +17,7 @@ from urllib.parse import urlsplit
 from pawl.core.adapters.config import credentials
 from pawl.core.adapters.config.semantics import as_list, resolve_path, section
 from pawl.core.adapters.config.structure import local_paths
+from pawl.core.model.endpoints import is_ip
 from pawl.core.model.settings.config import Config
 
 _OTHERS = stat.S_IRWXG | stat.S_IRWXO
@@ -70,11 +70,8 @@ def _dns_problems(data: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _is_resolvable(name: str) -> bool:
-    try:
-        ipaddress.ip_address(name)
+    if is_ip(name):
         return True
-    except ValueError:
-        pass
     try:
         socket.getaddrinfo(name, None)
         return True

@@ -13,7 +13,7 @@ from pawl.core.adapters.kube.objects import ApiServiceObject, EndpointSlice, Wor
 from pawl.core.adapters.kube.paths import segment
 from pawl.core.model.facts.workloads import ApiService
 from pawl.core.model.kube import external_traffic
-from pawl.core.model.kube.api_common import ApiStruct, MetaPart
+from pawl.core.model.kube.api_common import ApiObject, ApiStruct
 from pawl.core.model.kube.api_objects import RollingPart, ServicePart, StrategyPart
 from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.kube.quantity import int_or_percent, resolve_int_or_percent
@@ -31,10 +31,9 @@ class _ControllerSpec(ApiStruct, frozen=True, kw_only=True):
     template: msgspec.Raw = msgspec.Raw(b"{}")
 
 
-class ControllerObject(ApiStruct, frozen=True, kw_only=True):
+class ControllerObject(ApiObject, frozen=True, kw_only=True):
     """A Deployment, StatefulSet or DaemonSet whose pod template is not decoded."""
 
-    metadata: MetaPart = MetaPart()
     spec: _ControllerSpec = _ControllerSpec()
     status: WorkloadStatus = WorkloadStatus()
 

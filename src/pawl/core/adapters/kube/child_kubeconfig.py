@@ -11,7 +11,7 @@ from pawl.core.kubeconfig.pinned import PinnedKubeconfig
 from pawl.core.kubeconfig.proxies import environment_proxy
 from pawl.core.model.environment import NO_CLUSTER
 from pawl.core.model.errors import PawlError
-from pawl.core.model.kube.api_objects import NamespacePart
+from pawl.core.model.kube.api_common import ApiObject
 
 _IDENTITY = "/api/v1/namespaces/kube-system"
 
@@ -42,7 +42,7 @@ class ChildKubeconfig:
         has_other_cluster = False
         with suppress(PawlError):  # The command may not need the API.
             if not self._uid:
-                self._uid = (await self._client().get(_IDENTITY, NamespacePart)).metadata.uid
+                self._uid = (await self._client().get(_IDENTITY, ApiObject)).metadata.uid
             for server, name in self._candidates():
                 uid = await self._uid_at(server, name)
                 if uid == self._uid:
@@ -67,5 +67,5 @@ class ChildKubeconfig:
         with suppress(PawlError):
             direct = KubeClient(own.login, own.addresses[0], own.timeout, direct_server_name=name)
             async with aclosing(direct):
-                return (await direct.get(_IDENTITY, NamespacePart, base=server)).metadata.uid
+                return (await direct.get(_IDENTITY, ApiObject, base=server)).metadata.uid
         return None

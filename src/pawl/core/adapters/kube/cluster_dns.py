@@ -12,7 +12,7 @@ from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.paths import namespaced_path, object_path
 from pawl.core.model.endpoints import with_port
 from pawl.core.model.errors import StepFailed
-from pawl.core.model.kube.api_common import ApiStruct, MetaPart, NameRef
+from pawl.core.model.kube.api_common import ApiObject, ApiStruct, NameRef
 from pawl.core.model.kube.api_objects import ConfigMapPart
 from pawl.core.model.kube.api_pods import PodSpecPart, ReadyPart
 
@@ -46,8 +46,7 @@ class _PodStatus(ReadyPart, frozen=True, kw_only=True):
     address: str = field(name="podIP", default="")
 
 
-class _Pod(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class _Pod(ApiObject, frozen=True, kw_only=True):
     spec: _PodSpec = _PodSpec()
     status: _PodStatus = _PodStatus()
 

@@ -15,13 +15,14 @@ from msgspec import field
 from msgspec.structs import force_setattr
 
 from pawl.core.model.kube.api_common import (
+    ApiObject,
     ApiStruct,
     BriefMeta,
     Condition,
     MetaPart,
     SelectorPart,
 )
-from pawl.core.model.kube.api_objects import HookServicePart, StrategyPart
+from pawl.core.model.kube.api_objects import ObjectRef, StrategyPart
 from pawl.core.model.kube.quantity import parse
 from pawl.core.model.text import single_line
 
@@ -183,7 +184,7 @@ class EndpointSlice(ApiStruct, frozen=True, kw_only=True):
 
 
 class ApiServiceSpec(ApiStruct, frozen=True, kw_only=True):
-    service: HookServicePart | None = None
+    service: ObjectRef | None = None
     ca: str | None = field(name="caBundle", default="")
 
 
@@ -221,9 +222,20 @@ class AttachmentSpec(ApiStruct, frozen=True, kw_only=True):
     node_name: str = ""
 
 
-class Attachment(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class Attachment(ApiObject, frozen=True, kw_only=True):
     spec: AttachmentSpec = AttachmentSpec()
+
+
+class GroupVersion(ApiStruct, frozen=True, kw_only=True):
+    version: str = ""
+
+
+class ApiGroup(ApiStruct, frozen=True, kw_only=True):
+    """An API group in a response of unaggregated discovery."""
+
+    name: str = ""
+    versions: tuple[GroupVersion, ...] | None = None
+    preferred_version: GroupVersion = GroupVersion()
 
 
 class VersionInfo(ApiStruct, frozen=True, kw_only=True):

@@ -24,7 +24,7 @@ from pawl.core.adapters.kube.objects import Cause
 from pawl.core.adapters.kube.paths import namespaced_path, object_path
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.markers import NETWORK_CHECK
-from pawl.core.model.kube.api_common import ApiStruct, MetaPart
+from pawl.core.model.kube.api_common import ApiObject, ApiStruct
 from pawl.core.model.kube.api_pods import PodPart
 from pawl.core.model.pod_network import NodeResult
 from pawl.core.model.text import single_line
@@ -41,17 +41,13 @@ _SANDBOX_ERRORS = ("FailedCreatePodSandBox", "NetworkNotReady")
 _PODS, _SERVICES = (namespaced_path(NAMESPACE, kind) for kind in ("Pod", "Service"))
 
 
-class _Object(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
-
-
 class _PolicySpec(ApiStruct, frozen=True, kw_only=True):
     pod_selector: dict[str, Any] | None = None
     policy_types: tuple[str, ...] = ()
     egress: tuple[Any, ...] = ()
 
 
-class _Policy(_Object, frozen=True, kw_only=True):
+class _Policy(ApiObject, frozen=True, kw_only=True):
     spec: _PolicySpec = _PolicySpec()
 
 
@@ -67,7 +63,7 @@ class ApiPodNetwork:
             pod = network_test_pod.manifest("plan", min(dns.pods), dns.image, dns.pull_secrets, "")
             # A generated name would appear in an error, and so change the digest of each plan.
             pod["metadata"]["name"] = "pawl-network-check"
-            await self._client.send("POST", _PODS, pod, _Object, dry_run=True)
+            await self._client.send("POST", _PODS, pod, ApiObject, dry_run=True)
             path = namespaced_path(NAMESPACE, "NetworkPolicy")
             policies = await self._client.list_all(path, _Policy)
         except (StepFailed, Unreachable) as error:
@@ -113,7 +109,7 @@ class ApiPodNetwork:
         return [
             f"{kind}/{item.metadata.name}"
             for kind, path in (("Pod", _PODS), ("Service", _SERVICES))
-            for item in await self._client.list_all(path, _Object, {"labelSelector": selector})
+            for item in await self._client.list_all(path, ApiObject, {"labelSelector": selector})
             if item.metadata.is_pawl_test and not item.metadata.deleted
         ]
 
@@ -141,7 +137,7 @@ class ApiPodNetwork:
         ]
         corefile = network_test_pod.corefile(dns.domain, destinations)
         body = network_test_pod.manifest(test_id, node, dns.image, dns.pull_secrets, corefile)
-        pod = (await self._client.send("POST", _PODS, body, _Object)).metadata
+        pod = (await self._client.send("POST", _PODS, body, ApiObject)).metadata
         path = object_path(NAMESPACE, "Pod", pod.name)
         if cause := await self._wait_for_start(path, pod.uid):
             return NodeResult(node=node, failed={"start": cause})

@@ -7,6 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
+from pawl.core.adapters.kube.objects import ApiGroup
 from pawl.core.adapters.kube.paths import segment
 from pawl.core.formats.workloads.storage_systems import (
     STORAGE_RESOURCES,
@@ -21,17 +22,8 @@ from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.kube.storage import StorageItem
 
 
-class _Version(ApiStruct, frozen=True, kw_only=True):
-    version: str = ""
-
-
-class _Group(ApiStruct, frozen=True, kw_only=True):
-    name: str = ""
-    versions: tuple[_Version, ...] | None = None
-
-
 class _Groups(ApiStruct, frozen=True, kw_only=True):
-    groups: tuple[_Group, ...] | None = None
+    groups: tuple[ApiGroup, ...] | None = None
 
 
 async def read_storage(client: KubeClient) -> tuple[StorageItem, ...]:
@@ -59,7 +51,7 @@ async def read_storage(client: KubeClient) -> tuple[StorageItem, ...]:
     )
 
 
-async def _list(client: KubeClient, row: StorageResource, group: _Group) -> list[dict[str, Any]]:
+async def _list(client: KubeClient, row: StorageResource, group: ApiGroup) -> list[dict[str, Any]]:
     if row.selector:
         return await client.list_all(PATHS["Pod"], dict[str, Any], {"labelSelector": row.selector})
     for served in group.versions or ():  # Not every version of a group has every resource.

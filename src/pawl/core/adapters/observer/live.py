@@ -48,7 +48,8 @@ from pawl.core.model.facts.cluster import (
     Unread,
 )
 from pawl.core.model.facts.groups import Group, GroupProgress
-from pawl.core.model.kube.api_objects import NamespacePart, NodePart
+from pawl.core.model.kube.api_common import ApiObject
+from pawl.core.model.kube.api_objects import NodePart
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.machines import ApiWorker, HostConfig, UnlistedHost
 from pawl.core.ports.balancer import Balancer
@@ -154,7 +155,7 @@ class LiveObserver:
         )
         uid = known.uid if known else ""
         if not any(u.source == "nodes" for u in kube.unread):
-            read = self._client.find("/api/v1/namespaces/kube-system", NamespacePart, 403)
+            read = self._client.find("/api/v1/namespaces/kube-system", ApiObject, 403)
             found = await self._read_source("kube-system UID", read, None, [] if uid else failures)
             uid = found.metadata.uid if found else uid
         return ClusterState(

@@ -20,7 +20,7 @@ from pawl.core.formats.workloads.pod_spec import config_map_keys, pod_shape_of, 
 from pawl.core.formats.workloads.service_references import ServiceIndex
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.kube import api_objects as o
-from pawl.core.model.kube.api_common import ConditionPart, MetaPart
+from pawl.core.model.kube.api_common import ApiObject, ConditionPart, MetaPart
 from pawl.core.model.kube.api_pods import PodPart, PodSpecPart, ReadyPart
 from pawl.core.model.kube.facts import (
     AdmissionWebhook,
@@ -43,7 +43,7 @@ from pawl.core.model.kube.owners import top_level_owner
 from pawl.core.model.kube.quantity import int_or_percent
 
 KIND_SCHEMAS: dict[str, type[Any]] = {
-    "Namespace": o.NamespacePart,
+    "Namespace": ApiObject,
     "Node": o.NodePart,
     "CSINode": o.CsiNodePart,
     "CSIDriver": o.CsiDriverPart,
@@ -235,7 +235,7 @@ class WorkloadCollector:
         own = labels or {}
         return self._labels.setdefault(tuple(own.items()), own)
 
-    def _add_namespace(self, item: o.NamespacePart) -> None:
+    def _add_namespace(self, item: ApiObject) -> None:
         self._namespaces[item.metadata.name] = {
             "kubernetes.io/metadata.name": item.metadata.name,
             **(item.metadata.labels or {}),

@@ -87,6 +87,12 @@ class MetaPart(BriefMeta, frozen=True, kw_only=True):
         return "kubernetes.io/config.mirror" in (self.annotations or ())
 
 
+class ApiObject(ApiStruct, frozen=True, kw_only=True):
+    """Any Kubernetes object. A subclass adds the fields of one kind."""
+
+    metadata: MetaPart = MetaPart()
+
+
 class RequirementPart(ApiStruct, frozen=True, kw_only=True):
     key: str = ""
     operator: str = ""

@@ -11,6 +11,7 @@ from pawl.core.model.endpoints import is_host
 from pawl.core.model.facts.cluster import Taint, UnmanagedNodeKind
 from pawl.core.model.kube import external_traffic
 from pawl.core.model.kube.api_common import (
+    ApiObject,
     ApiStruct,
     ConditionPart,
     MetaPart,
@@ -45,10 +46,6 @@ class FailurePolicyPart(ApiStruct, frozen=True, kw_only=True):
     rules: tuple[FailureRulePart, ...] | None = None
 
 
-class ClaimTemplatePart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
-
-
 class ControllerSpecPart(ApiStruct, frozen=True, kw_only=True):
     """The combined spec fields of Deployment, StatefulSet, DaemonSet, Job, Rollout and
     ReplicaSet."""
@@ -59,9 +56,7 @@ class ControllerSpecPart(ApiStruct, frozen=True, kw_only=True):
     strategy: StrategyPart | None = None
     update_strategy: StrategyPart | None = None
     pod_management_policy: str = "OrderedReady"
-    claim_templates: tuple[ClaimTemplatePart, ...] | None = field(
-        name="volumeClaimTemplates", default=None
-    )
+    claim_templates: tuple[ApiObject, ...] | None = field(name="volumeClaimTemplates", default=None)
     min_ready_seconds: float = 0.0
     paused: bool = False
     suspend: bool = False
@@ -85,8 +80,7 @@ class ControllerStatusPart(ApiStruct, frozen=True, kw_only=True):
         return any(c.type in ends and c.status == "True" for c in self.conditions or ())
 
 
-class ControllerPart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class ControllerPart(ApiObject, frozen=True, kw_only=True):
     spec: ControllerSpecPart = ControllerSpecPart()
     status: ControllerStatusPart = ControllerStatusPart()
 
@@ -100,8 +94,7 @@ class CronSpecPart(ApiStruct, frozen=True, kw_only=True):
     job_template: JobTemplatePart = JobTemplatePart()
 
 
-class CronJobPart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class CronJobPart(ApiObject, frozen=True, kw_only=True):
     spec: CronSpecPart = CronSpecPart()
 
 
@@ -121,8 +114,7 @@ class BudgetStatusPart(ApiStruct, frozen=True, kw_only=True):
     conditions: tuple[ConditionPart, ...] | None = None
 
 
-class BudgetPart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class BudgetPart(ApiObject, frozen=True, kw_only=True):
     spec: BudgetSpecPart = BudgetSpecPart()
     status: BudgetStatusPart | None = None
     """The PDB's status, or None if it has no status yet."""
@@ -149,8 +141,7 @@ class ClaimSpecPart(ApiStruct, frozen=True, kw_only=True):
     storage_class_name: str | None = None
 
 
-class ClaimPart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class ClaimPart(ApiObject, frozen=True, kw_only=True):
     spec: ClaimSpecPart = ClaimSpecPart()
 
 
@@ -171,8 +162,7 @@ class PersistentSpecPart(ApiStruct, frozen=True, kw_only=True):
     host_path: HostPathPart | None = None
 
 
-class PersistentVolumePart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class PersistentVolumePart(ApiObject, frozen=True, kw_only=True):
     spec: PersistentSpecPart = PersistentSpecPart()
 
 
@@ -182,8 +172,7 @@ class TopologyPart(ApiStruct, frozen=True, kw_only=True):
     )
 
 
-class StorageClassPart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class StorageClassPart(ApiObject, frozen=True, kw_only=True):
     allowed_topologies: tuple[TopologyPart, ...] | None = None
 
 
@@ -200,8 +189,7 @@ class CsiNodeSpecPart(ApiStruct, frozen=True, kw_only=True):
     drivers: tuple[CsiNodeDriverPart, ...] | None = None
 
 
-class CsiNodePart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class CsiNodePart(ApiObject, frozen=True, kw_only=True):
     spec: CsiNodeSpecPart = CsiNodeSpecPart()
 
 
@@ -209,8 +197,7 @@ class CsiDriverSpecPart(ApiStruct, frozen=True, kw_only=True):
     attach_required: bool = True
 
 
-class CsiDriverPart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class CsiDriverPart(ApiObject, frozen=True, kw_only=True):
     spec: CsiDriverSpecPart = CsiDriverSpecPart()
 
 
@@ -227,8 +214,7 @@ class ServiceSpecPart(ApiStruct, frozen=True, kw_only=True):
     external_traffic_policy: str = ""
 
 
-class ServicePart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class ServicePart(ApiObject, frozen=True, kw_only=True):
     spec: ServiceSpecPart = ServiceSpecPart()
 
     @property
@@ -257,35 +243,15 @@ class PolicySpecPart(ApiStruct, frozen=True, kw_only=True):
     ingress: tuple[IngressPart, ...] | None = None
 
 
-class PolicyPart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class PolicyPart(ApiObject, frozen=True, kw_only=True):
     spec: PolicySpecPart = PolicySpecPart()
 
 
-class ConfigMapPart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class ConfigMapPart(ApiObject, frozen=True, kw_only=True):
     data: dict[str, str] | None = None
 
 
-class NamespacePart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
-
-
-class DependencyPart(ApiStruct, frozen=True, kw_only=True):
-    name: str = ""
-    namespace: str = ""
-
-
-class FluxSpecPart(ApiStruct, frozen=True, kw_only=True):
-    depends_on: tuple[DependencyPart, ...] | None = None
-
-
-class FluxPart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
-    spec: FluxSpecPart = FluxSpecPart()
-
-
-class HookServicePart(ApiStruct, frozen=True, kw_only=True):
+class ObjectRef(ApiStruct, frozen=True, kw_only=True):
     name: str = ""
     namespace: str = ""
 
@@ -294,8 +260,16 @@ class HookServicePart(ApiStruct, frozen=True, kw_only=True):
         return f"{self.namespace}/{self.name}"
 
 
+class FluxSpecPart(ApiStruct, frozen=True, kw_only=True):
+    depends_on: tuple[ObjectRef, ...] | None = None
+
+
+class FluxPart(ApiObject, frozen=True, kw_only=True):
+    spec: FluxSpecPart = FluxSpecPart()
+
+
 class HookClientPart(ApiStruct, frozen=True, kw_only=True):
-    service: HookServicePart | None = None
+    service: ObjectRef | None = None
     url: str | None = None
     ca: str = field(name="caBundle", default="")
 
@@ -330,8 +304,7 @@ class HookEntryPart(ApiStruct, frozen=True, kw_only=True):
     match_conditions: tuple[NameRef, ...] | None = None
 
 
-class HooksPart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class HooksPart(ApiObject, frozen=True, kw_only=True):
     webhooks: tuple[HookEntryPart, ...] | None = None
 
 
@@ -345,8 +318,7 @@ class QuotaStatusPart(ApiStruct, frozen=True, kw_only=True):
     used: dict[str, Quantity] | None = None
 
 
-class QuotaPart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class QuotaPart(ApiObject, frozen=True, kw_only=True):
     spec: QuotaSpecPart = QuotaSpecPart()
     status: QuotaStatusPart = QuotaStatusPart()
 

@@ -16,11 +16,11 @@ from typing import Any
 from msgspec import field
 
 from pawl.core.model.kube.api_common import (
+    ApiObject,
     ApiStruct,
     BriefMeta,
     Condition,
     ConditionPart,
-    MetaPart,
     NameRef,
     NodeTermsPart,
     SelectorPart,
@@ -300,18 +300,15 @@ class PlacedPod(ApiStruct, frozen=True, kw_only=True):
     status: ReadyPart = ReadyPart()
 
 
-class MovingPod(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class MovingPod(ApiObject, frozen=True, kw_only=True):
     spec: PodResourcesPart = PodResourcesPart()
     status: PodStatusPart = PodStatusPart()
 
 
-class PodPart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class PodPart(ApiObject, frozen=True, kw_only=True):
     spec: PodSpecPart = PodSpecPart()
     status: PodStatusPart = PodStatusPart()
 
 
-class TemplatePart(ApiStruct, frozen=True, kw_only=True):
-    metadata: MetaPart = MetaPart()
+class TemplatePart(ApiObject, frozen=True, kw_only=True):
     spec: PodSpecPart = PodSpecPart()
