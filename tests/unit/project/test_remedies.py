@@ -159,7 +159,7 @@ def test_no_finding_is_more_severe_than_its_catalog_entry() -> None:
         if "severity" in given
         for name in re.findall(r"Severity\.(\w+)", ast.unparse(given["severity"]))
     ]
-    assert len(literal) > 20
+    assert len(literal) > 10
     assert [code for code, severity in literal if severity.rank < code.severity.rank] == []
 
 

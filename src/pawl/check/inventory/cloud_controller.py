@@ -13,7 +13,7 @@ from pawl.check.inventory.report import Inventory
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.add_ons import CLOUD_CONTROLLER_UNIT, release_of
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Code, Finding, Severity, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.version import Minor
 from pawl.core.release_data.add_on_matrix import Addon, cloud_controller_minor
 from pawl.core.rules.add_ons import Schedule
@@ -38,13 +38,12 @@ def skew_findings(
         versions[unit.workload] = release_of(unit)
     path = [Minor.parse(minor) for minor in inventory.path]
     if not versions and len(path) > 1 and _uses_external_provider(state):
-        yield Finding(
-            code=Code.ADD_ON_UNKNOWN,
-            severity=Severity.INFO,
-            subject="cloud controller manager",
-            message="the cluster uses --cloud-provider=external, but pawl does not recognize its "
+        yield finding(
+            Code.ADD_ON_UNKNOWN,
+            "cloud controller manager",
+            "the cluster uses --cloud-provider=external, but pawl does not recognize its "
             "cloud controller manager and cannot check the version skew.",
-            remedy=f"Check that it supports Kubernetes {', '.join(inventory.path[1:])}.",
+            f"Check that it supports Kubernetes {', '.join(inventory.path[1:])}.",
         )
     has_template = any(group.role == "control-plane" for group in state.groups)
     for workload, version in versions.items():

@@ -161,13 +161,11 @@ def _charts(facts: InventoryFacts, path: Sequence[str]) -> Iterator[Finding]:
         try:
             constraint = Constraint(release.kube_version)
         except ValueError as error:
-            yield Finding(
-                code=Code.ADD_ON_UNKNOWN,
-                severity=Severity.INFO,
-                subject=str(about),
-                about=about,
-                message=f"the chart's kubeVersion cannot be parsed: {error}.",
-                remedy="Check with the chart's maintainer which Kubernetes versions it supports.",
+            yield finding(
+                Code.ADD_ON_UNKNOWN,
+                about,
+                f"the chart's kubeVersion cannot be parsed: {error}.",
+                "Check with the chart's maintainer which Kubernetes versions it supports.",
             )
             continue
         for minor in path[1:]:

@@ -21,10 +21,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
-from pawl.core.model import similar_findings
-from pawl.core.model.findings import Finding
 from pawl.core.model.text import escape_controls
+
+if TYPE_CHECKING:
+    from pawl.core.model.findings import Finding
 
 PASSWORD = re.compile(r"(?<=://)[^\s`/?#]*:[^\s`]*(?=@)|(?<=password=)[^&\s`]+")
 """Matches the credentials in a URL: "user:password", or the value of a password parameter."""
@@ -61,11 +63,11 @@ class Refused(PawlError):
     """
 
     def __init__(self, reasons: Sequence[str], blockers: Sequence[Finding] = ()) -> None:
+        from pawl.core.model.similar_findings import merge_reasons  # It slows down startup.
+
         self.blockers = tuple(blockers)
         self.reasons = tuple(reasons)
-        super().__init__(
-            "refused:\n" + "\n".join(f"  - {r}" for r in similar_findings.merge_reasons(reasons))
-        )
+        super().__init__("refused:\n" + "\n".join(f"  - {r}" for r in merge_reasons(reasons)))
 
 
 class Busy(Refused):

@@ -199,7 +199,6 @@ def downtime_obstacles(
             workload=controller.key,
             message=f"is down while its only Ready pod moves. {why}",
             remedy="Notify its users, or run a second replica.",
-            severity=Severity.WARNING,
             nodes=nodes,
             downtime="eviction",
         )
@@ -210,7 +209,6 @@ def downtime_obstacles(
             message="accepts no writes while its primary switches over to a replica. The drains "
             f"cause up to {counted(len(nodes), 'switchover')}.",
             remedy="Check that its clients reconnect and retry.",
-            severity=Severity.WARNING,
             nodes=nodes,
             downtime="switchover",
         )
@@ -228,7 +226,6 @@ def leader_obstacles(controller: Controller, moving: Sequence[Pod]) -> Iterable[
             message="uses leader election. If its new pod runs but does not become Ready, pawl "
             "evicts the old pod, and the workload is down until the new pod is the leader.",
             remedy=f"To pause the run instead, annotate it with {MOVE_ANNOTATION}=restart.",
-            severity=Severity.INFO,
             nodes=(moving[0].node,),
             downtime="leader-election",
         )
@@ -307,7 +304,6 @@ def _long_grace_period(
             message=f"may take {grace:.0f} s to terminate (terminationGracePeriodSeconds), but a "
             f"drain waits only {constraints.eviction_timeout:.0f} s.",
             remedy="Increase policy.timeouts.eviction; pawl never shortens a grace period.",
-            severity=Severity.WARNING,
         )
 
 
@@ -421,7 +417,6 @@ def start_order_obstacles(
             message=f"starts its pods in order, and pod {first.name} is not Ready. An evicted pod "
             "with a higher ordinal is not recreated until that changes, and the run then pauses.",
             remedy=f"Fix pod {first.key} before the upgrade.",
-            severity=Severity.WARNING,
         )
 
 
@@ -435,7 +430,6 @@ def _custom_scheduler(
             workload=controller.key,
             message=f"uses the scheduler {name}, but pawl only simulates the default scheduler.",
             remedy="Check manually that this scheduler can place the pods on the remaining nodes.",
-            severity=Severity.WARNING,
         )
 
 
@@ -468,6 +462,5 @@ def operator_obstacles(controller: Controller, constraints: MoveConstraints) -> 
             message=f"webhook {eviction_webhooks[0].name} is called for each eviction, and may "
             "deny it in order to move the pod itself.",
             remedy="No action is needed: pawl retries a denied eviction and never forces it.",
-            severity=Severity.WARNING,
             resolution="operator",
         )

@@ -361,7 +361,6 @@ def _returning_pods(
             message="tolerates the cordon, so its pod can return to a drained node. A reboot, a "
             "runtime upgrade or the machine's deletion then stops that pod without an eviction.",
             remedy=f"To prevent that, do not tolerate the taint {CORDON.key}.",
-            severity=Severity.WARNING,
         )
 
 

@@ -136,7 +136,6 @@ def choose_method(
                 message=f"has the annotation {MOVE_ANNOTATION}: {choice}, which pawl cannot apply. "
                 + (blocker if choice == "restart" else "The valid values are restart and evict."),
                 remedy="Fix the cause, or remove the annotation.",
-                severity=Severity.WARNING,
             )
         )
     if restarts and not controller.shape.has_readiness_probe and not controller.shape.gates:
@@ -146,7 +145,6 @@ def choose_method(
                 workload=controller.key,
                 message="has no readiness probe: a new pod counts as Ready as soon as it runs.",
                 remedy="Add a readiness probe, or set minReadySeconds to the pod's startup time.",
-                severity=Severity.INFO,
             )
         )
     return MethodChoice(
@@ -223,7 +221,6 @@ def _task_obstacle(controller: Controller, constraints: MoveConstraints) -> Obst
         message="has a pod that runs to completion. The drain waits for it, and pauses the run "
         f"after {constraints.eviction_timeout:.0f} s (policy.timeouts.eviction).",
         remedy=f"If the pod does not exit, delete it{annotate}.",
-        severity=Severity.WARNING,
     )
 
 
@@ -265,7 +262,6 @@ def _job(
                 + (" and allows no failures (backoffLimit: 0)." if fatal else "."),
                 remedy="Wait for the Job, or add a podFailurePolicy rule that ignores "
                 "DisruptionTarget.",
-                severity=Severity.WARNING,
                 resolution="wait",
             )
         )
@@ -277,7 +273,6 @@ def _job(
                 message="has no activeDeadlineSeconds, so the drain may wait for it indefinitely.",
                 remedy="Wait for the Job, set a deadline, or annotate it with "
                 f"{MOVE_ANNOTATION}=evict.",
-                severity=Severity.WARNING,
             )
         )
     return MethodChoice(

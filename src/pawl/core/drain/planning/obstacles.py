@@ -12,7 +12,7 @@ from typing import Literal
 from msgspec.structs import force_setattr, replace
 
 from pawl.core.model.downtime import DowntimeCause
-from pawl.core.model.findings import Finding, Severity, Subject
+from pawl.core.model.findings import Code, Finding, Severity, Subject
 
 Resolution = Literal["restart", "always-allow", "operator", "retry", "wait", ""]
 RESOLUTIONS: dict[Resolution, str] = {
@@ -37,6 +37,7 @@ class Obstacle(Finding, frozen=True, kw_only=True):
     Attributes:
         about: The pod, PDB, volume or webhook concerned. Defaults to the workload.
         subject: Its displayed name. Defaults to the workload.
+        severity: Defaults to the severity in the catalog, which is also its upper limit.
         blocks_forever: Whether the problem would block `kubectl drain` forever.
         resolution: How the plan resolves the problem, or "" if it does not. Its description is
             added to the remedy.
@@ -53,6 +54,8 @@ class Obstacle(Finding, frozen=True, kw_only=True):
     downtime: DowntimeCause | None = None
 
     def __post_init__(self) -> None:
+        if isinstance(self.code, Code) and self.severity.rank < self.code.severity.rank:
+            force_setattr(self, "severity", self.code.severity)
         if not self.subject:
             force_setattr(self, "subject", str(self.about) or self.workload)
         about = self.about if str(self.about) else Subject.of_workload(self.workload)

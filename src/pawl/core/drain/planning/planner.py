@@ -217,7 +217,6 @@ def _unknown_dependencies(annotations: Iterable[tuple[str, str]]) -> Iterable[Ob
             about=Subject.of_workload(workload),
             message=message,
             remedy="Correct the annotation. Its format is namespace/Kind/name.",
-            severity=Severity.WARNING,
         )
 
 
@@ -404,7 +403,6 @@ def node_bound_obstacles(
                 if is_down
                 else "No action is needed: its pods on other nodes keep serving.",
                 downtime="node-bound" if is_down else None,
-                severity=Severity.WARNING,
                 nodes=tuple(nodes),
             )
 
