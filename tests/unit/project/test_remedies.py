@@ -137,8 +137,8 @@ def test_source_refers_to_findings_by_name() -> None:
     published = re.compile(r"PAWL-[A-Z]|\b(?:" + "|".join(code[5:] for code in Code) + r")\b")
     assert published.search("W117")
     files = {place.partition(":")[0] for place, text in MESSAGES if published.search(text)}
-    # The remedies and the help show a code as an argument of `pawl check waive`.
-    assert files == {"core/model/findings/catalog.py", "catalog.toml", "cli/commands/waive.py"}
+    # The help of `pawl check waive` shows a code as an example.
+    assert files == {"core/model/findings/catalog.py", "cli/commands/waive.py"}
 
 
 def finding_calls() -> Iterator[tuple[Code, dict[str, ast.expr]]]:

@@ -198,7 +198,6 @@ def downtime_obstacles(
             code=Code.EVICTION_DOWNTIME,
             workload=controller.key,
             message=f"is down while its only Ready pod moves. {why}",
-            remedy="Notify its users, or run a second replica.",
             nodes=nodes,
             downtime="eviction",
         )
@@ -208,7 +207,6 @@ def downtime_obstacles(
             workload=controller.key,
             message="accepts no writes while its primary switches over to a replica. The drains "
             f"cause up to {counted(len(nodes), 'switchover')}.",
-            remedy="Check that its clients reconnect and retry.",
             nodes=nodes,
             downtime="switchover",
         )
@@ -262,7 +260,6 @@ def opt_out_obstacle(workload: str, pod: str, annotation: str) -> Obstacle:
         code=Code.EVICTION_OPT_OUT,
         workload=workload,
         message=f"pod {pod} opts out of eviction with the annotation {annotation}.",
-        remedy="Move the pod at a time that suits its owner, or remove the annotation.",
     )
 
 
@@ -278,7 +275,6 @@ def _finalizers(
             workload=controller.key,
             blocks_forever=True,
             message=f"is stuck terminating because of finalizer {', '.join(stuck.finalizers)}.",
-            remedy="Check the controller that is responsible for removing the finalizer.",
         )
     running = next((p for p in with_finalizers if not p.terminating), None)
     if running is not None:
@@ -303,7 +299,6 @@ def _long_grace_period(
             workload=controller.key,
             message=f"may take {grace:.0f} s to terminate (terminationGracePeriodSeconds), but a "
             f"drain waits only {constraints.eviction_timeout:.0f} s.",
-            remedy="Increase policy.timeouts.eviction; pawl never shortens a grace period.",
         )
 
 
@@ -319,7 +314,6 @@ def _claims(
             blocks_forever=True,
             message=f"uses the PersistentVolumeClaim {missing[0]}, which does not exist, so a "
             "replacement pod cannot start.",
-            remedy="Create the claim, or remove the volume from the pod template.",
             severity=Severity.BLOCKER if any(p.ready for p in moving) else Severity.WARNING,
         )
     for claim in claims_of(controller, moving, constraints):
@@ -357,7 +351,6 @@ def _empty_dir_data(
             code=Code.LOCAL_DATA,
             workload=controller.key,
             message=f"stores data in an emptyDir{limit}, which is lost when the pod is evicted.",
-            remedy="Check that the data can be recreated, or use a persistent volume.",
             severity=Severity.BLOCKER if large else Severity.WARNING,
         )
 
@@ -429,7 +422,6 @@ def _custom_scheduler(
             code=Code.CUSTOM_SCHEDULER,
             workload=controller.key,
             message=f"uses the scheduler {name}, but pawl only simulates the default scheduler.",
-            remedy="Check manually that this scheduler can place the pods on the remaining nodes.",
         )
 
 
@@ -461,6 +453,5 @@ def operator_obstacles(controller: Controller, constraints: MoveConstraints) -> 
             workload=controller.key,
             message=f"webhook {eviction_webhooks[0].name} is called for each eviction, and may "
             "deny it in order to move the pod itself.",
-            remedy="No action is needed: pawl retries a denied eviction and never forces it.",
             resolution="operator",
         )

@@ -384,7 +384,6 @@ def _zone_obstacles(
                 workload=w.key,
                 message=f"has volumes in {' and '.join(w.zones)}, but a new node of its pool may "
                 "be created in another zone.",
-                remedy="Create one machine group per zone.",
             )
 
 

@@ -135,7 +135,6 @@ def choose_method(
                 workload=controller.key,
                 message=f"has the annotation {MOVE_ANNOTATION}: {choice}, which pawl cannot apply. "
                 + (blocker if choice == "restart" else "The valid values are restart and evict."),
-                remedy="Fix the cause, or remove the annotation.",
             )
         )
     if restarts and not controller.shape.has_readiness_probe and not controller.shape.gates:
@@ -144,7 +143,6 @@ def choose_method(
                 code=Code.NO_READINESS_PROBE,
                 workload=controller.key,
                 message="has no readiness probe: a new pod counts as Ready as soon as it runs.",
-                remedy="Add a readiness probe, or set minReadySeconds to the pod's startup time.",
             )
         )
     return MethodChoice(
@@ -260,8 +258,6 @@ def _job(
                 workload=controller.key,
                 message="counts an eviction as a pod failure"
                 + (" and allows no failures (backoffLimit: 0)." if fatal else "."),
-                remedy="Wait for the Job, or add a podFailurePolicy rule that ignores "
-                "DisruptionTarget.",
                 resolution="wait",
             )
         )

@@ -25,6 +25,8 @@ RESOLUTIONS: dict[Resolution, str] = {
 """A description of each way to resolve a problem that blocks a drain, in order of preference."""
 
 DEGRADED_REMEDY = "Fix the workload, or leave it as it is: the run does not wait for these pods."
+_FROM_CATALOG = "See docs/reference/findings.md."
+"""The default remedy, which `Obstacle` replaces with the one in the catalog."""
 RETRY_REMEDY = (
     "No action is needed. If the operator does not allow the eviction within "
     "policy.timeouts.eviction, the run pauses and names the PDB."
@@ -46,6 +48,7 @@ class Obstacle(Finding, frozen=True, kw_only=True):
     """
 
     subject: str = ""
+    remedy: str = _FROM_CATALOG
     workload: str = ""
     blocks_forever: bool = False
     resolution: Resolution = ""
@@ -54,8 +57,11 @@ class Obstacle(Finding, frozen=True, kw_only=True):
     downtime: DowntimeCause | None = None
 
     def __post_init__(self) -> None:
-        if isinstance(self.code, Code) and self.severity.rank < self.code.severity.rank:
-            force_setattr(self, "severity", self.code.severity)
+        if isinstance(self.code, Code):  # A copy has a plain string, and is already complete.
+            if self.severity.rank < self.code.severity.rank:
+                force_setattr(self, "severity", self.code.severity)
+            if self.remedy == _FROM_CATALOG:
+                force_setattr(self, "remedy", self.code.remedy)
         if not self.subject:
             force_setattr(self, "subject", str(self.about) or self.workload)
         about = self.about if str(self.about) else Subject.of_workload(self.workload)

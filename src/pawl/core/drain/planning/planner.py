@@ -216,7 +216,6 @@ def _unknown_dependencies(annotations: Iterable[tuple[str, str]]) -> Iterable[Ob
             subject=workload,
             about=Subject.of_workload(workload),
             message=message,
-            remedy="Correct the annotation. Its format is namespace/Kind/name.",
         )
 
 
@@ -463,7 +462,6 @@ def _stalls(scope: MoveScope, constraints: MoveConstraints) -> Iterator[Obstacle
                 blocks_forever=True,
                 message=f"allows {counted(pdb.max_allowed, 'disruption')}, but selects "
                 f"{counted(len(pods), 'pod')} on {node} that cannot run on any other node.",
-                remedy="Make another node available to these pods, or relax the PDB.",
             )
 
 

@@ -34,8 +34,6 @@ def deletion_obstacles(
             message=f"stores data on {abbreviate(sorted({i.node for i in items}))} "
             f"({abbreviate(sorted({i.name for i in items}))}). These replicas are lost when the "
             "machines are deleted.",
-            remedy="Move the replicas, or upgrade the nodes in place. Waive this finding only if "
-            "the system rebuilds its replicas on new machines.",
         )
     for item in last_replicas(storage, deleted):
         yield Obstacle(

@@ -89,7 +89,6 @@ def excluded_node_obstacles(
             workload=ready[0].owner,
             message=f"has externalTrafficPolicy: Local, and {problem}. Its load balancer cannot "
             f"reach them there, because of the node label {LOAD_BALANCER_EXCLUSION}.",
-            remedy="Remove the label, or keep the pods off those nodes with a node affinity.",
             severity=Severity.BLOCKER if len({p.node for p in usable}) == 1 else Severity.WARNING,
         )
 

@@ -81,8 +81,6 @@ def _unavailable(hook: AdmissionWebhook, workload: str, scope: MoveScope) -> Obs
         workload=workload,
         message=f"fails closed and its backend {hook.service} has no ready pod, so the API server "
         "rejects every request that the webhook matches.",
-        remedy="Restore the backend, set failurePolicy: Ignore, or delete the webhook "
-        "configuration if it is no longer used.",
         severity=Severity.BLOCKER if is_needed and in_use else Severity.WARNING,
     )
 

@@ -341,15 +341,6 @@ def restart_blockers(
         target=target,
         config=without_expiry_margin(config),
     )
-    checks = [
-        files,
-        certificates,
-        node_names,
-        mutual_trust,
-        host_requirements,
-        manifest_edits,
-        setting_sources,
-        data_directory,
-        v2_store,
-    ]
+    checks = [files, certificates, node_names, mutual_trust, host_requirements, manifest_edits]
+    checks += [setting_sources, data_directory, v2_store]
     return tuple(f for each in checks for f in each(facts) if f.severity is Severity.BLOCKER)
