@@ -55,9 +55,7 @@ class PostgresJournal:
             list(runs),
             cursor,
         )
-        return tuple(entries.decode_event(self._database, *r) for r in rows), rows[-1][
-            0
-        ] if rows else cursor
+        return entries.decode_events(self._database, rows), rows[-1][0] if rows else cursor
 
     def change_token(self) -> int:
         return self._database.journal_revision(self._cluster)
@@ -71,7 +69,7 @@ class PostgresJournal:
             *2 * [self._cluster, run],
             last,
         )
-        return tuple(entries.decode_event(self._database, *row) for row in rows)
+        return entries.decode_events(self._database, rows)
 
     def runs(self) -> tuple[str, ...]:
         """Return the IDs of all runs, newest first, using the index instead of scanning all
@@ -93,7 +91,7 @@ class PostgresJournal:
             self._cluster,
             entries.like_pattern(kind),
         )
-        return of_type((entries.decode_event(self._database, *row) for row in rows), kind)
+        return of_type(entries.decode_events(self._database, rows), kind)
 
     def save_plan(self, plan: Plan) -> None:
         self._database.execute(

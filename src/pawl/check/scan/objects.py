@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from datetime import datetime
 
 import msgspec
 
@@ -20,6 +19,7 @@ from pawl.check.lint.finding import Grade, LintFinding
 from pawl.check.scan.api_verdicts import ApiVerdicts
 from pawl.check.scan.facts import ManagedFieldsEntry, ScannedObject
 from pawl.core.formats.yaml_node import from_python
+from pawl.core.model.dates import unix_time
 from pawl.core.model.findings import Severity
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
@@ -252,10 +252,7 @@ def _check_stuck_deletion(obj: ScannedObject, now: float) -> Iterator[LintFindin
 
 def epoch_seconds(time: str) -> float:
     """Convert an RFC 3339 timestamp to seconds since the epoch. Returns 0 if it is invalid."""
-    try:
-        return datetime.fromisoformat(time).timestamp()
-    except ValueError:
-        return 0.0
+    return unix_time(time) or 0.0
 
 
 def _date_suffix(time: str) -> str:

@@ -253,6 +253,7 @@ def plan(
         pawl plan --to 1.37 --from-state status.json    # offline, for a review
         pawl plan --to 1.37 --no-scan                   # skips a check
     """
+    from pawl.app.wiring import run_in_loop
     from pawl.cli.goal import parse_goal
 
     checks = {
@@ -279,32 +280,6 @@ def plan(
         renew_certificates=renew_certificates,
         defragment_etcd=defragment_etcd,
     )
-    return create_and_print(
-        requested,
-        config,
-        output,
-        by=by,
-        out=out,
-        details=details,
-        without=without,
-        from_state=from_state,
-    )
-
-
-def create_and_print(
-    requested: Goal,
-    config: Path | None,
-    output: Output,
-    *,
-    by: str,
-    out: Path | None,
-    details: bool,
-    without: Sequence[str] = (),
-    from_state: Path | None = None,
-) -> int:
-    """Create a plan and print it or the reasons for its refusal. Return the exit code."""
-    from pawl.app.wiring import run_in_loop
-
     try:
         if from_state is None:
             new_plan = run_in_loop(plan_live(config, requested, without, by), config)

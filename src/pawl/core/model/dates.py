@@ -16,3 +16,11 @@ def is_iso_date(text: str) -> bool:
         return datetime.date.fromisoformat(text).isoformat() == text
     except ValueError:
         return False
+
+
+def unix_time(timestamp: str | None) -> float | None:
+    """Convert an RFC 3339 timestamp to a Unix time. Return None if it is missing or invalid."""
+    try:
+        return datetime.datetime.fromisoformat(timestamp).timestamp() if timestamp else None
+    except (ValueError, OverflowError):
+        return None

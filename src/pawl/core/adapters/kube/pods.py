@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import sys
-from datetime import datetime
 
 from pawl.core.formats.workloads.collector import DO_NOT_EVICT_ANNOTATIONS
 from pawl.core.formats.workloads.pod_spec import pod_requests
+from pawl.core.model.dates import unix_time
 from pawl.core.model.facts.markers import (
     CORDON,
     DELETION_TAINT,
@@ -48,7 +48,7 @@ def pod_of(pod: MovingPod) -> Pod:
         owner=f"{owner.kind}/{owner.name}" if owner else "",
         mirror=pod.metadata.is_mirror_pod,
         ready=pod.status.ready,
-        ready_since=_unix_time(next(ready_times, None)),
+        ready_since=unix_time(next(ready_times, None)),
         pending=pod.status.phase == "Pending",
         terminating=pod.metadata.deleted is not None,
         finished=pod.status.finished or pod.metadata.is_pawl_test,
@@ -73,17 +73,10 @@ def _repeated_crash_time(container: ContainerStatusPart) -> float | None:
     last = container.last_state.terminated if container.last_state else None
     if last is None or container.restart_count < 2:
         return None
-    started, finished = _unix_time(last.started_at), _unix_time(last.finished_at)
+    started, finished = unix_time(last.started_at), unix_time(last.finished_at)
     if started is None or finished is None:
         return None
     return finished if finished - started < CRASH_LOOP_SECONDS else None
-
-
-def _unix_time(text: str | None) -> float | None:
-    try:
-        return datetime.fromisoformat(text).timestamp() if text else None
-    except (ValueError, OverflowError):
-        return None
 
 
 def node_of(node: NodePart) -> WatchedNode:

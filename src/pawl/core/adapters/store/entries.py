@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import get_args
 
@@ -32,6 +33,11 @@ class _Header(msgspec.Struct):
 def like_pattern(kind: type[Event]) -> str:
     """Return the SQL LIKE pattern that matches the entries of one event type."""
     return f'{{"event":"{kind.__struct_config__.tag}",%'
+
+
+def decode_events(journal: object, rows: Iterable[tuple[int, str]]) -> tuple[AnyEvent, ...]:
+    """Decode the (entry number, JSON body) rows that a journal query returned."""
+    return tuple(decode_event(journal, number, body) for number, body in rows)
 
 
 def decode_event(journal: object, number: int, body: str) -> AnyEvent:

@@ -106,9 +106,7 @@ class SqliteJournal:
                 "AND id > ? ORDER BY id",
                 (*runs, cursor),
             ).fetchall()
-        return tuple(entries.decode_event(self.path, *r) for r in rows), rows[-1][
-            0
-        ] if rows else cursor
+        return entries.decode_events(self.path, rows), rows[-1][0] if rows else cursor
 
     def change_token(self) -> int:
         try:  # Avoid the `_translate_errors` context manager, which costs as much as the query.
@@ -122,7 +120,7 @@ class SqliteJournal:
             rows = self._db.execute(
                 _FIRST_AND_LAST_EVENTS_QUERY, {"run": run, "last": last}
             ).fetchall()
-        return tuple(entries.decode_event(self.path, *row) for row in rows)
+        return entries.decode_events(self.path, rows)
 
     def runs(self) -> tuple[str, ...]:
         with self._translate_errors("read"):
@@ -135,7 +133,7 @@ class SqliteJournal:
                 "SELECT id, body FROM events WHERE body LIKE ? ORDER BY id",
                 (entries.like_pattern(kind),),
             ).fetchall()
-        return of_type((entries.decode_event(self.path, *row) for row in rows), kind)
+        return of_type(entries.decode_events(self.path, rows), kind)
 
     def save_plan(self, plan: Plan) -> None:
         with self._translate_errors("written"):

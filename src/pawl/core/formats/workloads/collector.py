@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable
-from datetime import datetime
 from typing import Any
 
 import msgspec
@@ -18,6 +17,7 @@ import msgspec
 from pawl.core.formats.workloads import convert
 from pawl.core.formats.workloads.pod_spec import config_map_keys, pod_shape_of, template_values
 from pawl.core.formats.workloads.service_references import ServiceIndex
+from pawl.core.model.dates import unix_time
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.kube import api_objects as o
 from pawl.core.model.kube.api_common import ApiObject, ConditionPart, MetaPart
@@ -93,7 +93,7 @@ class WorkloadCollector:
     def __init__(self) -> None:
         self._namespaces: dict[str, dict[str, str]] = {}
         self._nodes: dict[str, Node] = {}
-        self._ready_since: dict[str, datetime] = {}
+        self._ready_since: dict[str, float] = {}
         self._limits: dict[str, tuple[tuple[str, int], ...]] = {}
         self._unattached: list[str] = []
         self._classes: list[StorageClass] = []
@@ -143,7 +143,7 @@ class WorkloadCollector:
             case "Node":
                 self._nodes[item.metadata.name] = convert.node(item)
                 for c in item.status.conditions or ():
-                    if c.type == "Ready" and (since := _parse_time(c.changed)):
+                    if c.type == "Ready" and (since := unix_time(c.changed)):
                         self._ready_since[item.metadata.name] = since
             case "CSINode":
                 self._limits[item.metadata.name] = convert.attach_limits(item)
@@ -320,7 +320,7 @@ class WorkloadCollector:
                 finalizers=meta.finalizers or (),
                 waiting=waiting_reason(status),
                 startup_seconds=_startup_seconds(
-                    _parse_time(status.start_time), ready, self._ready_since.get(spec.node_name)
+                    unix_time(status.start_time), ready, self._ready_since.get(spec.node_name)
                 ),
                 kept=next((k for k, v in DO_NOT_EVICT_ANNOTATIONS if annotations.get(k) == v), ""),
             )
@@ -403,21 +403,13 @@ def waiting_reason(status: ReadyPart) -> str:
     return ""
 
 
-def _parse_time(text: str | None) -> datetime | None:
-    """Parse an API timestamp. Return None if it is missing or invalid."""
-    try:
-        return datetime.fromisoformat(text) if text else None
-    except ValueError:
-        return None
-
-
 def _startup_seconds(
-    start: datetime | None, ready: ConditionPart | None, node_since: datetime | None
+    start: float | None, ready: ConditionPart | None, node_since: float | None
 ) -> float | None:
     """Return the seconds from a pod's start until it became Ready, or None if that is unknown."""
-    end = _parse_time(ready.changed) if ready and ready.status == "True" else None
+    end = unix_time(ready.changed) if ready and ready.status == "True" else None
     if start is None or end is None:
         return None
-    took = max(0.0, (end - start).total_seconds())
-    early = node_since is not None and 0 <= (start - node_since).total_seconds() < NEW_NODE_SECONDS
+    took = max(0.0, end - start)
+    early = node_since is not None and 0 <= start - node_since < NEW_NODE_SECONDS
     return min(took, MAX_EARLY_STARTUP_SECONDS) if early else took
