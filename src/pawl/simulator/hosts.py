@@ -19,6 +19,7 @@ from pawl.core.ports.hosts import (
     Delivery,
     HostRelease,
     KubeadmPart,
+    NoteName,
     OutOfServiceRecord,
     PlanStatus,
     StagedFile,
@@ -97,6 +98,10 @@ class SimHosts(SimPort):
     async def plan_status(self, host: str, digest: str) -> PlanStatus | None:
         world, found = await self.reach(host)
         return found.plans.get((world.epoch_file, digest))
+
+    async def write_note(self, host: str, name: NoteName, text: str, epoch: int) -> None:
+        world, found = await self.guarded(host, epoch)
+        found.notes.setdefault(world.epoch_file, {})[name] = text
 
     async def record_drain_state(
         self, host: str, epoch: int, state: str, server: str, since: float | None = None

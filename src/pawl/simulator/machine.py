@@ -96,6 +96,8 @@ class SimHost:
     plans: dict[tuple[str, str], PlanStatus] = field(default_factory=dict)
     """The status that this host has recorded for each started plan, keyed by the cluster's fencing
     token file and the plan's digest."""
+    notes: dict[str, dict[str, str]] = field(default_factory=dict)
+    """The value of `Host.notes`, by the cluster's fencing token file."""
     staged: dict[str, dict[str, FileChecksums]] = field(default_factory=dict)
     current: dict[str, str] = field(default_factory=dict)
     flags: dict[str, tuple[str, ...]] = field(default_factory=dict)

@@ -134,6 +134,7 @@ def observe_host(world: World, name: str, clock_offset: float) -> Host:
         boot_problems=host.boot_problems,
         hostname=host.hostname,
         epoch=host.epochs.get(world.epoch_file, 0),
+        notes=dict(host.notes.get(world.epoch_file, {})),
         installed=tuple(
             Installed(
                 component=c,

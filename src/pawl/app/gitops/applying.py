@@ -24,6 +24,7 @@ from pawl.app.rollback import run_rollback
 from pawl.app.run import run
 from pawl.app.runs.execution import StopListener, no_stop_listener
 from pawl.app.runs.progress import SILENT, Progress, RunResult
+from pawl.app.runs.unfinished_run import close_superseded_run
 from pawl.core.decision.rehearsal_policy import needs_rehearsal
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
@@ -79,6 +80,7 @@ async def apply_merged(
     merge = next(iter(repository.changes(file)), repository.head())
     desired = versions_file.parse(repository.text(file) or "", str(file))
     versions_file.require_group_versions(desired, cluster.config.groups, str(file))
+    await close_superseded_run(cluster)
     unfinished = history.unfinished_run(journal)
     is_applied = True
     if infrastructure is not None:

@@ -22,6 +22,7 @@ from pawl.app.check.plan_evidence import (
 from pawl.app.check.release_data import release_data_for
 from pawl.app.cluster import Cluster
 from pawl.app.planning import own_plans
+from pawl.app.planning.earlier_attempts import earlier_attempts
 from pawl.app.planning.goal import Goal, resolve_target
 from pawl.app.planning.helm_charts import with_charts
 from pawl.app.planning.observe import observe_with_retry
@@ -32,6 +33,7 @@ from pawl.app.planning.releases import (
 )
 from pawl.app.runs.packs import fault_findings
 from pawl.core.engine.checksums import collect_checksums
+from pawl.core.engine.run_records import close_if_superseded
 from pawl.core.model import pod_network
 from pawl.core.model.actions import BackupEtcd
 from pawl.core.model.errors import ArtifactError, PawlError, StepFailed, Unreachable
@@ -75,10 +77,11 @@ async def plan(
     Raises:
         Refused: No safe plan exists. The error lists every reason and how to fix it.
     """
-    new_plan, _ = await plan_with_state(
+    new_plan, state = await plan_with_state(
         cluster, goal, without=without, report=report, may_repair=may_repair
     )
     if keep:
+        await close_if_superseded(cluster, state)
         cluster.journal.save_plan(new_plan)
     own_plans.remember(cluster, new_plan)
     return new_plan
@@ -158,7 +161,11 @@ async def _plan_upgrade(
     gaps = [await gap(upgrade, cluster, state) for gap in (_test_restore_gap, _network_check_gap)]
     return replace(
         upgrade,
-        findings=(*upgrade.findings, *fault_findings(cluster)),
+        findings=(
+            *upgrade.findings,
+            *fault_findings(cluster),
+            *await earlier_attempts(cluster, upgrade),
+        ),
         skipped_checks=(*upgrade.skipped_checks, *filter(None, gaps)),
     )
 

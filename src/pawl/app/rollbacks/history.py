@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from pawl.app.planning.observe import observe_with_retry
 from pawl.app.reporting.report import recent_runs
-from pawl.core.engine import upgrade_records
+from pawl.core.engine import run_records, upgrade_records
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Unreachable
@@ -16,7 +17,8 @@ from pawl.core.model.plural import abbreviate
 from pawl.core.model.run_state import ENDED, RunState
 from pawl.core.model.upgrade_record import UpgradeRecord
 from pawl.core.model.version import Minor
-from pawl.core.planning.rollback.records import records_of
+from pawl.core.planning.rollback.records import records_of, served_by_run
+from pawl.core.rules.rollback_history import restore_epoch, trusted
 from pawl.core.rules.rollback_limits import served_minors
 
 
@@ -49,15 +51,18 @@ async def read_history(cluster: ClusterPorts, requested_run: str = "") -> Histor
             f"the load balancer sends traffic to a ready API server ({ready}), and repeat this "
             "command."
         ) from error
+    await run_records.close_if_superseded(cluster, state)
     plans = dict(recent_runs(journal))
     if requested_run in journal.runs():
         plans[requested_run] = journal.plan(read_run_state(journal, requested_run).plan, past=True)
     upgrades: list[UpgradeRecord] = []
-    unfinished = None
+    unfinished, served = None, [stored.rolled_back]
     for index, (run, plan) in enumerate(plans.items()):
         view = read_run_state(journal, run)
         if index == 0 and view.outcome not in ENDED:
             unfinished = view
+        if _has_current_data(plan, view, state):
+            served.append(served_by_run(plan, view))
         for record in reversed(records_of(plan, run, view)):
             if record.has_changes or view is unfinished or run == requested_run:
                 upgrades.append(record)
@@ -67,11 +72,20 @@ async def read_history(cluster: ClusterPorts, requested_run: str = "") -> Histor
             upgrades.append(record)
     upgrades.sort(key=lambda record: -record.at)
     return History(
-        state=stored.with_floor(state),
+        state=replace(state, recorded_minor=str(max(filter(None, served), default=""))),
         upgrades=tuple(upgrades),
         stored=stored,
         unfinished=unfinished,
     )
+
+
+def _has_current_data(plan: Plan, view: RunState, state: ClusterState) -> bool:
+    """Return whether etcd may still contain the data that the cluster wrote during a run."""
+    if plan.source.uid and state.uid and plan.source.uid != state.uid:
+        return False
+    if state.has_api and not any(host.ssh for host in trusted(state)):
+        return False  # A manual restore leaves no note, but it reverts the ConfigMaps too.
+    return view.epoch >= restore_epoch(state)
 
 
 def _is_unreached(record: UpgradeRecord, state: ClusterState) -> bool:

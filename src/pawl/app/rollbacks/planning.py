@@ -12,6 +12,7 @@ from pawl.app.planning.restart_checks import with_restart_checks
 from pawl.app.planning.template_preview import require_publishable, with_version_files
 from pawl.app.rollbacks.history import journal_run
 from pawl.app.rollbacks.readiness import with_findings, with_readiness
+from pawl.app.rollbacks.restarts import with_forced_restarts
 from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
 from pawl.core.engine import plan_records
 from pawl.core.engine.checksums import with_rollback_checksums
@@ -22,7 +23,7 @@ from pawl.core.model.facts.kubespray import Kubespray
 from pawl.core.model.findings import Code, Finding, Trait
 from pawl.core.model.plan import Origin, Plan, Target
 from pawl.core.model.similar_findings import merge_unread
-from pawl.core.model.version import Version
+from pawl.core.model.version import Version, minor_of
 from pawl.core.planning import planner
 from pawl.core.planning.downgrade import reverts_finalization
 from pawl.core.planning.kubespray import version_prefix
@@ -33,6 +34,7 @@ from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.preflight.incident import incident_findings
 from pawl.core.rules import interrupted, outages
 from pawl.core.rules.excluded_workers import Exclusion, exclude
+from pawl.core.rules.rollback_limits import downgrade_blocker
 
 
 async def plan_for_target(
@@ -80,6 +82,10 @@ async def plan_for_target(
     if restored is not None and outages.has_outage(state):
         plan = repair(restored=restored)  # The restore needs only the binaries.
     elif restored is not None or (plan := repair()) is None:
+        # This limit comes first, because the advice for an unreadable cluster would exceed it.
+        minor = minor_of(target.kubernetes) if target.includes("control-plane") else None
+        if minor and not state.has_api and (blocker := downgrade_blocker(state, minor)):
+            raise Refused([f"{Code.NO_ROLLBACK} {blocker}"])
         _require_readable(state, target)
         plan = make()
         if plan and any(step.action.node or step.action.changed_add_ons for step in plan.steps):
@@ -89,6 +95,7 @@ async def plan_for_target(
     plan = replace(
         plan, findings=(*plan.findings, *waived, *manual_repair.skipped_workers(excluded, target))
     )
+    plan = await with_forced_restarts(cluster, plan, state)
     await require_publishable(state, plan, cluster.templates)
     plan = with_version_files(plan, cluster.templates)
     plan = await with_rollback_checksums(plan, state, cluster.artifacts, cluster.runtime)

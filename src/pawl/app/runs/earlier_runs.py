@@ -11,6 +11,7 @@ from pawl.app.planning.goal import Goal
 from pawl.app.reporting.report import recent_runs, report_on, verdict_problems
 from pawl.core.decision.cluster_status import accept_command
 from pawl.core.engine.run_journal import read_run_state
+from pawl.core.engine.run_records import SUPERSEDED
 from pawl.core.model.errors import Refused
 from pawl.core.model.findings import Code
 from pawl.core.model.plan import Plan
@@ -35,7 +36,7 @@ def require_not_canceled(journal: Journal, goal: Goal) -> None:
         elif goal.overlaps(plan):
             view = read_run_state(journal, rollbacks.get(run, run))
             is_canceled = run in rollbacks or view.outcome == "aborted"
-            if is_canceled and not view.approved(view.plan, view.run):
+            if is_canceled and not _is_accepted(view):
                 reason = (
                     f"run {run} was {'rolled back' if run in rollbacks else 'aborted'}, so --yes "
                     "does not start it again. Omit --yes and confirm the plan, or allow another "
@@ -87,9 +88,13 @@ def unaccepted_failure(cluster: Cluster) -> Problem | None:
     return None
 
 
+def _is_accepted(view: RunState) -> bool:
+    return view.aborted_by == SUPERSEDED or view.approved(view.plan, view.run)
+
+
 def _unaccepted_problem(cluster: Cluster, view: RunState, later: list[Plan]) -> Problem | None:
     run = view.run
-    if view.approved(view.plan, run):
+    if _is_accepted(view):
         return None
     if view.outcome not in ENDED:
         message = f"Run {run} is unfinished. Continue it with: {resume_command(run)}"

@@ -23,10 +23,10 @@ from pawl.app.runs.selection import require_same_cluster
 from pawl.core.engine.concurrent import first_exception, with_background_task
 from pawl.core.engine.effects import EffectHook
 from pawl.core.engine.identity import holder_identity, known_dead
-from pawl.core.engine.run_journal import expired_approvals, read_run_state
+from pawl.core.engine.run_journal import close_run, read_run_state
 from pawl.core.engine.runner import Runner, StopRequest
 from pawl.core.model.errors import PawlError
-from pawl.core.model.events import Aborted, RunEnded
+from pawl.core.model.events import RunEnded
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, WAITING
 from pawl.core.planning.rollback.advice import control_plane_rollback
@@ -201,14 +201,7 @@ async def with_runner(
 
 def abort_upgrade_run(cluster: Cluster, run: str, by: str) -> None:
     """Mark the upgrade run as aborted in the journal, which stops any process still running it."""
-    view = read_run_state(cluster.journal, run)
-    if view.outcome in ENDED or not view.plan:
-        return
-    why = "The run was rolled back."
-    now, epoch = cluster.clock.now(), view.epoch
-    cluster.journal.append(Aborted(at=now, run=run, epoch=epoch, why=why, by=by))
-    cluster.journal.append(expired_approvals(view.plan, now))
-    cluster.journal.append(RunEnded(at=now, run=run, epoch=epoch, outcome="aborted", why=why))
+    close_run(cluster.journal, run, cluster.clock.now(), "The run was rolled back.", by)
 
 
 async def run_with_prober(

@@ -1,4 +1,4 @@
-"""Describe a cluster's unfinished run, for `pawl status`."""
+"""Find and describe a cluster's unfinished run, which may belong to another workstation."""
 
 from __future__ import annotations
 
@@ -8,20 +8,48 @@ from pawl.app.cluster import Cluster
 from pawl.app.runs.launch import has_live_runner
 from pawl.core.decision.cluster_status import status_of_plan
 from pawl.core.decision.leftovers import describe_leftovers
+from pawl.core.engine import run_records
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.holder import describe_holder
 from pawl.core.model.plan import ForeignPlan
 from pawl.core.model.run_state import ENDED, resume_command
+from pawl.core.model.text import single_line
 
 
-def describe_unfinished_run(cluster: Cluster, state: ClusterState) -> list[str]:
-    """Return lines with the latest run's status, the objects that it has taken out of service and
-    the command that continues it. The list is empty if that run has ended."""
-    if not cluster.config.store and not Path(cluster.config.state).exists():
-        return []  # A read-only command must not create the journal.
+async def close_superseded_run(cluster: Cluster) -> None:
+    """Observe the cluster if the latest run is unfinished, and close it if it is superseded."""
+    for run in cluster.journal.runs()[:1]:
+        if read_run_state(cluster.journal, run).outcome not in ENDED:
+            await run_records.close_if_superseded(cluster, await cluster.observer.observe())
+
+
+def _has_journal(cluster: Cluster) -> bool:
+    """Return whether the journal exists. A read-only command must not create it."""
+    return bool(cluster.config.store) or Path(cluster.config.state).exists()
+
+
+def _describe_operator(record: run_records.RunRecord) -> str:
+    approval = f", approved by {record.approver}" if record.approver else ""
+    return single_line(f"Run by {describe_holder(record.holder)}{approval}.")
+
+
+async def describe_unfinished_run(cluster: Cluster, state: ClusterState) -> list[str]:
+    """Return lines with the latest run's status and operator. For a run in this journal, add what
+    it has taken out of service and the command that continues it. The list is empty if it ended."""
+    record = await run_records.latest_run(cluster, state)
     try:
-        runs = cluster.journal.runs()
+        runs = cluster.journal.runs() if _has_journal(cluster) else ()
+        if runs:
+            await run_records.close_if_superseded(cluster, state)
+        if record and record.run not in runs and record.outcome not in ENDED:
+            progress = f"has stopped ({record.outcome})" if record.outcome else "is in progress"
+            return [
+                single_line(f"Run {record.run} ({record.goal}) {progress}."),
+                f"  {_describe_operator(record)} Its journal is on that machine.",
+                "  If nobody continues it there, repeat its command here to take over.",
+            ]
         if not runs or (view := read_run_state(cluster.journal, runs[0])).outcome in ENDED:
             return []
         plan = cluster.journal.plan(view.plan, past=True)
@@ -30,6 +58,7 @@ def describe_unfinished_run(cluster: Cluster, state: ClusterState) -> list[str]:
         return [f"The latest run could not be read from the journal: {error}"]
     status = status_of_plan(plan, view, cluster.clock.now(), cluster.config.policy, alive=alive)
     lines = [f"Run {view.run} is unfinished: {status.done} of {status.steps} steps are done."]
+    lines += [f"  {_describe_operator(record)}"] if record and record.run == view.run else []
     lines += [f"  Out of service: {phrase}" for phrase in describe_leftovers(plan, view, state)]
     lines += ["  " + status.why.partition("\n")[0]]
     command = resume_command(view.run, aborted=bool(view.aborted))

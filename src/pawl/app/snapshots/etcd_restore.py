@@ -22,20 +22,23 @@ import msgspec
 from msgspec.structs import replace
 
 from pawl.app.runs.execution import abort_upgrade_run
-from pawl.app.snapshots.attempt import AttemptFile
+from pawl.app.snapshots.attempt import Attempt, AttemptFile
 from pawl.app.snapshots.preparation import PreparedRestore, prepare
 from pawl.app.snapshots.progress import Report, with_progress
 from pawl.app.snapshots.restore_hosts import RestoreHosts
 from pawl.app.snapshots.verification import verify, wait_for_api
-from pawl.core.engine import gate
+from pawl.core.engine import gate, plan_records
+from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.engine.concurrent import with_background_task
 from pawl.core.engine.fence import Fence
 from pawl.core.engine.identity import holder_identity, known_dead
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.errors import PawlError, Refused, StepFailed, Unreachable
 from pawl.core.model.events import BackupRecord
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.settings.layout import WORKER
 from pawl.core.model.text import single_line
+from pawl.core.model.version import minor_of
 from pawl.core.planning.api_server_stops import API_SERVER
 from pawl.core.planning.rollback import restore as restore_procedure
 from pawl.core.planning.rollback.restore import RestoredVersions, RestoreStep
@@ -109,6 +112,21 @@ async def roll_back(
     return replace(result, warnings=(*result.warnings, remaining))
 
 
+async def note_restored_version(
+    ports: ClusterPorts, state: ClusterState, attempt: Attempt, epoch: int
+) -> list[str]:
+    """Reset the hosts' limit on rollbacks to the restored data, and return any warnings. The limit
+    stays if pawl does not know which version wrote the snapshot."""
+    backups = (record.backup for record in ports.journal.find(BackupRecord))
+    versions = [backup.served for backup in backups if backup.sha256 == attempt.restore.sha256]
+    versions += [version for name, _, version in attempt.versions if name == API_SERVER]
+    if not (served := max(filter(None, map(minor_of, versions)), default=None)):
+        return []
+    hosts = plan_records.trusted_hosts(state)
+    errors = await plan_records.write_note(ports, hosts, "served", f"{served} {epoch}", epoch)
+    return [f"A later rollback may be refused needlessly: {error}" for error in errors]
+
+
 class _Restore:
     """One attempt, performed by the process that holds the fence."""
 
@@ -139,7 +157,9 @@ class _Restore:
         self._attempt = replace(self._attempt, verified=True)
         self._file.write(self._attempt)
 
-        warnings = [*self._attempt.warnings, *await self._restart(restarts)]
+        warnings = [*self._attempt.warnings]
+        warnings += await note_restored_version(session, state, self._attempt, self._fence.epoch)
+        warnings += await self._restart(restarts)
         warnings += await wait_for_api(session, state, self._report)
         self._file.delete()
         return RestoreResult(

@@ -31,7 +31,7 @@ def status(
 ) -> int:
     """Show the live version and health of every component, querying each one directly.
 
-    The output starts with the unfinished run, if any, and what it has taken out of service.
+    The output starts with the unfinished run of any workstation, and who runs it.
     The exit code is 3 if some data could not be read.
 
     For example:
@@ -59,14 +59,14 @@ async def show(cluster: Cluster, output: Format) -> int:
     state = await read_status(cluster)
     seconds = time.monotonic() - started
     if output == "table":
-        _print_tables(_console(), _render(cluster, state, seconds))
+        _print_tables(_console(), await _render(cluster, state, seconds))
     else:
         sys.stdout.write(document(state, output))
     return 0 if state.complete else exit_codes.INCOMPLETE
 
 
-def _render(cluster: Cluster, state: ClusterState, seconds: float) -> Group:
-    run = describe_unfinished_run(cluster, state)
+async def _render(cluster: Cluster, state: ClusterState, seconds: float) -> Group:
+    run = await describe_unfinished_run(cluster, state)
     return Group(*status_tables.render(state, cluster.config, seconds, run))
 
 
@@ -105,7 +105,7 @@ async def show_continuously(
                 state = await read_status(cluster)
                 seconds = time.monotonic() - started
                 if output == "table":
-                    tables = _render(cluster, state, seconds)
+                    tables = await _render(cluster, state, seconds)
                     if live is not None:
                         live.update(tables, refresh=True)
                     else:

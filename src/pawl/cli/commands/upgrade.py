@@ -20,6 +20,7 @@ from pawl.app.runs.earlier_runs import (
     unreported_skips,
 )
 from pawl.app.runs.selection import plan_to_resume
+from pawl.app.runs.unfinished_run import close_superseded_run
 from pawl.app.session.complete import Session
 from pawl.cli import exit_codes
 from pawl.cli.changes import describe_changes
@@ -181,7 +182,8 @@ async def _reach(
     `ran` is the plan that this command has already run.
     """
     changes = describe_changes(ran)
-    async with wiring.open_session(config, offline=True) as session:
+    async with wiring.open_session(config) as session:
+        await close_superseded_run(session)
         unfinished = _unfinished_plan(
             session, goal, may_continue=options.yes and not options.dry_run
         )

@@ -62,6 +62,8 @@ class ApplicationMonitor:
         self._is_active = self._is_restored = False
         self._changed = anyio.Event()
         self._saved: dict[str, Baseline] | None = None
+        self._down: set[str] = set()
+        """The subjects for the next `BaselineChanged.down`."""
         self._saved_at = self._api_outage_at = self._probed_at = -inf
         self._unreadable: tuple[float, Coverage] | None = None
         """The monotonic time and the record of the current watch failure."""
@@ -243,11 +245,19 @@ class ApplicationMonitor:
                 states[subject] = applications.availability(subject, run)
             if self._recoveries is not None:
                 self._recoveries.update_applications(states)
+            down = {s for s, state in states.items() if state.desired and not state.healthy}
+            if down and not self._has_begun():
+                self._down.update(s for s in down if states[s] != probes.NO_RESULTS)
             for outage in tracker.update(states, run):
                 self._run.record.append(OutageChanged(outage=outage, **self._run.record.stamp()))
             for subject in states.keys() - tracker.unsettled:
                 applications.end_drain(subject)
         self._save_baseline(tracker.baseline)
+
+    def _has_begun(self) -> bool:
+        """Return whether the run has started a step that can affect an application."""
+        view, steps = self._run.record.last_view, self._run.plan.steps
+        return any(view.step(s.id).attempts for s in steps if not s.action.NON_DISRUPTIVE)
 
     def _probe_states(self, tracker: Tracker) -> dict[str, Availability]:
         ports, now = self._run.ports, anyio.current_time()
@@ -296,10 +306,13 @@ class ApplicationMonitor:
         )
 
     def _save_baseline(self, current: dict[str, Baseline]) -> None:
-        if anyio.current_time() - self._saved_at < SAVE_SECONDS or current == self._saved:
+        is_unchanged = current == self._saved and not self._down
+        if anyio.current_time() - self._saved_at < SAVE_SECONDS or is_unchanged:
             return
         saved = self._saved or {}
         removed = dict.fromkeys(saved.keys() - current.keys(), Baseline())
         changes = removed | {s: b for s, b in current.items() if saved.get(s) != b}
-        self._run.record.append(BaselineChanged(changes=changes, **self._run.record.stamp()))
+        record, down = self._run.record, tuple(sorted(self._down))
+        record.append(BaselineChanged(changes=changes, down=down, **record.stamp()))
+        self._down.clear()
         self._saved, self._saved_at = dict(current), anyio.current_time()

@@ -18,9 +18,9 @@ from pawl.core.engine.concurrent import gather
 from pawl.core.model.errors import PawlError, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, digest_of
-from pawl.core.ports.hosts import PlanStatus
+from pawl.core.ports.hosts import NoteName, PlanStatus
+from pawl.core.rules.rollback_history import TRUSTED_ROLES, trusted
 
-TRUSTED_ROLES = frozenset({"etcd", "control-plane"})
 API_ATTEMPTS = 3
 CONFIG_MAP = "pawl-plans"
 
@@ -28,7 +28,7 @@ CONFIG_MAP = "pawl-plans"
 def trusted_hosts(state: ClusterState) -> list[str]:
     """Return the reachable etcd and control plane hosts, which store the status of verified
     plans."""
-    return [h.name for h in state.hosts if h.reachable and TRUSTED_ROLES.intersection(h.roles)]
+    return [host.name for host in trusted(state) if host.reachable]
 
 
 async def write(
@@ -56,6 +56,22 @@ async def _write(
     else:
         # A run without a record could not be rolled back. A run that has ended keeps its result.
         await write_to_api(ports, CONFIG_MAP, {digest: status}, required=status == "running")
+
+
+async def write_note(
+    ports: ClusterPorts, names: Iterable[str], name: NoteName, text: str, epoch: int
+) -> list[PawlError]:
+    """Store a note on these hosts, and return the error of each host on which that fails."""
+    errors: list[PawlError] = []
+
+    async def store(host: str) -> None:
+        try:
+            await ports.hosts.write_note(host, name, text, epoch)
+        except PawlError as error:
+            errors.append(error)
+
+    await gather(store, names)
+    return errors
 
 
 def _configured_hosts(ports: ClusterPorts) -> set[str]:

@@ -5,10 +5,12 @@ from __future__ import annotations
 from pawl.core.engine.fence import Fence
 from pawl.core.model import replay, run_state
 from pawl.core.model.events import (
+    Aborted,
     AnyEvent,
     ApprovalsExpired,
     EffectDone,
     EffectIntended,
+    RunEnded,
     StepDone,
     StepFailed,
     Waiting,
@@ -124,6 +126,16 @@ def expired_approvals(digest: str, at: float) -> ApprovalsExpired:
     """Return the journal event that invalidates all approvals of a plan. Write it when the plan's
     run ends."""
     return ApprovalsExpired(at=at, run=APPROVALS, digest=digest)
+
+
+def close_run(journal: Journal, run: str, now: float, why: str, by: str) -> None:
+    """End an unfinished run as aborted, without changing the cluster. This stops any process that
+    still executes it."""
+    view = read_run_state(journal, run)
+    if view.plan and view.outcome not in run_state.ENDED:
+        journal.append(Aborted(at=now, run=run, epoch=view.epoch, why=why, by=by))
+        journal.append(expired_approvals(view.plan, now))
+        journal.append(RunEnded(at=now, run=run, epoch=view.epoch, outcome="aborted", why=why))
 
 
 def read_run_outline(journal: Journal, run: str, last: int = 1) -> RunState:

@@ -21,11 +21,12 @@ from functools import partial
 from typing import TypeVar
 
 import anyio
+from msgspec.structs import replace
 
 from pawl import __version__
 from pawl.core.decision.completion import Completion
 from pawl.core.decision.decide import Done, Halt, Start, Wait, decide
-from pawl.core.engine import plan_records, preparation, upgrade_records
+from pawl.core.engine import plan_records, preparation, run_records, upgrade_records
 from pawl.core.engine.active_steps import ActiveSteps
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.engine.concurrent import first_exception
@@ -170,6 +171,9 @@ class Runner:
 
     async def _with_lock(self, previous: LockRecord) -> RunEnded:
         state = await self._cluster.observe_all()
+        if await run_records.close_if_superseded(self._ports, state, self._journal.run):
+            reason = f"Run {self._journal.run} is closed, because a later run has superseded it."
+            raise Refused([f"{reason} Check the cluster with `pawl status`."])
         initial_view = self._journal.view()
         if clock_errors := self._executor.clock_blockers(
             self._plan, initial_view, state, self._ports.config
@@ -180,27 +184,29 @@ class Runner:
         self._lock.note(
             LockRecord(holder=self._fence.holder, epoch=self._fence.epoch, run=self._journal.run)
         )
-        # If the API is down now, the last step of the rollback writes this record.
-        if state.has_api and not initial_view.run:
-            try:
+        try:
+            if not initial_view.aborted:
+                await upgrade_records.note_served(self._ports, self._plan, state, self._fence.epoch)
+            # If the API is down now, the last step of the rollback writes this record.
+            if state.has_api and not initial_view.run:
                 await upgrade_records.record_rollback(self._ports, self._plan, state)
-            except PawlError:
-                await self._fence.release()
-                raise
+        except PawlError:
+            await self._fence.release()
+            raise
         trusted = plan_records.trusted_hosts(state)
         await plan_records.end_origin(self._ports, trusted, self._plan, self._fence.epoch)
         await plan_records.write(self._ports, trusted, self._plan, "running", self._fence.epoch)
-        self._journal.append(
-            RunStarted(
-                plan=self._plan.digest,
-                operator=self._fence.holder,
-                pawl_version=__version__,
-                resumed=bool(initial_view.run),
-                is_rollback=self._plan.is_rollback,
-                waits=self._wait_for_approval,
-                **self._journal.stamp(),
-            )
+        started = RunStarted(
+            plan=self._plan.digest,
+            operator=self._fence.holder,
+            pawl_version=__version__,
+            resumed=bool(initial_view.run),
+            is_rollback=self._plan.is_rollback,
+            waits=self._wait_for_approval,
+            **self._journal.stamp(),
         )
+        self._journal.append(started)
+        await run_records.publish(self._ports, state, self._plan, started)
         if state.has_api and not initial_view.aborted:
             warning = await upgrade_records.write(self._ports.kube, self._plan, self._journal.run)
             if warning:
@@ -226,6 +232,10 @@ class Runner:
         if ended.outcome in run_state.ENDED:
             trusted = plan_records.trusted_hosts(self._cluster.state)
             await plan_records.write(self._ports, trusted, self._plan, "ended", self._fence.epoch)
+        started = replace(started, epoch=self._fence.epoch)
+        with suppress(JournalLost):
+            final = self._cluster.state
+            await run_records.publish(self._ports, final, self._plan, started, ended.outcome)
         await self._fence.release()
         return ended
 

@@ -10,20 +10,21 @@ import base64
 import zlib
 
 import msgspec
-from msgspec.structs import replace
 
 from pawl.core.engine.cluster_ports import ClusterPorts
-from pawl.core.engine.plan_records import write_to_api
+from pawl.core.engine.plan_records import write_note, write_to_api
 from pawl.core.model.actions import PublishTemplate
-from pawl.core.model.errors import PawlError
+from pawl.core.model.errors import PawlError, Refused, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Code
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.plan import Plan, decode
 from pawl.core.model.upgrade_record import UpgradeRecord
-from pawl.core.model.version import Minor
+from pawl.core.model.version import Minor, minor_of
 from pawl.core.planning.rollback.records import records_of
 from pawl.core.ports.kube import Kube
-from pawl.core.rules.rollback_limits import api_server_versions, serves_newer
+from pawl.core.rules.rollback_history import highest_served, noted_minor, trusted
+from pawl.core.rules.rollback_limits import api_server_versions, downgrade_blocker, serves_newer
 
 MAX_PLAN_BYTES = 64 << 20
 _ROLLED_BACK, _RUN, _TEMPLATE = "rolled-back-by", "run.", "template."
@@ -35,22 +36,15 @@ class Records(msgspec.Struct, kw_only=True):
     Attributes:
         upgrades: The valid records, in no particular order.
         damaged: The location of each invalid record.
-        floor: The running minor version if the next one was rolled back. Its data is still in
-            etcd, so two rollbacks must not add up to two minor versions.
+        rolled_back: The highest minor version that was rolled back. Its data is still in etcd, so
+            two rollbacks must not add up to two minor versions.
         restored: The run, group and new revision of each template that a rollback has restored.
     """
 
     upgrades: list[UpgradeRecord] = []
     damaged: list[str] = []
-    floor: Minor | None = None
+    rolled_back: Minor | None = None
     restored: set[tuple[str, str, str]] = set()
-
-    def with_floor(self, state: ClusterState) -> ClusterState:
-        """Return the state with `floor` as the API servers' minimum compatibility version."""
-        if self.floor is None:
-            return state
-        servers = (replace(a, min_compatibility_version=str(self.floor)) for a in state.api_servers)
-        return replace(state, api_servers=tuple(servers))
 
 
 def _name(minor: Minor | str) -> str:
@@ -72,9 +66,30 @@ async def write(kube: Kube, plan: Plan, run: str) -> str | None:
     return None
 
 
+async def note_served(ports: ClusterPorts, plan: Plan, state: ClusterState, epoch: int) -> None:
+    """Store the highest served minor version on the hosts, before a rollback removes the binaries
+    that show it. One host is enough, because a full disk must not prevent a repair.
+
+    Raises:
+        Refused: The plan exceeds the limit by now.
+        Unreachable: No host has the note.
+    """
+    if not (plan.origin and (target := minor_of(plan.target.kubernetes))):
+        return
+    planned = minor_of(plan.origin.from_minor)
+    if planned and (blocker := downgrade_blocker(state, target)):
+        raise Refused([f"{Code.NO_ROLLBACK} {blocker}"])
+    highest = max(highest_served(state) or target, planned or target)
+    hosts = [host for host in trusted(state) if host.reachable]
+    outdated = [host.name for host in hosts if highest > target and noted_minor(host) != highest]
+    errors = await write_note(ports, outdated, "served", str(highest), epoch)
+    if errors and len(errors) == len(hosts):
+        raise Unreachable(f"No host can record that the cluster has run {highest}: {errors[0]}")
+
+
 async def record_rollback(ports: ClusterPorts, plan: Plan, state: ClusterState) -> None:
     """Record that a plan rolls back a minor version, if it does. Raise `Unreachable` if the write
-    fails, because only this record prevents a rollback by a second minor version."""
+    fails, because this record also limits the next rollback if all hosts are replaced."""
     data, target = {_ROLLED_BACK: plan.digest}, plan.target
     if plan.origin and plan.origin.from_minor:
         # Emulation keeps the new binary, and may be the fix for a webhook that fails this write.
@@ -98,7 +113,8 @@ async def record_restored_templates(ports: ClusterPorts, plan: Plan, state: Clus
 
 
 async def read(kube: Kube, state: ClusterState) -> Records:
-    """Return the cluster's records, or none while no API server is ready.
+    """Return the cluster's records, or none while no API server is ready. A plan that lowers the
+    served version then needs a waiver (PAWL-B006), and the hosts' notes still limit it.
 
     Raises:
         Unreachable: The API does not respond.
@@ -109,8 +125,8 @@ async def read(kube: Kube, state: ClusterState) -> Records:
     running = max(api_server_versions(state)).minor_line
     for minor in (running, running + 1):
         data = await kube.read_record(_name(minor))
-        if minor > running and _ROLLED_BACK in data:
-            found.floor = running
+        if _ROLLED_BACK in data:
+            found.rolled_back = minor
         for key, value in data.items():
             if key.startswith(_TEMPLATE):
                 run, _, revision = value.partition(" ")

@@ -7,7 +7,7 @@ from typing import Literal
 import msgspec
 
 DowntimeCause = Literal[
-    "eviction", "node-bound", "switchover", "leader-election", "kubelet", "add-on"
+    "eviction", "node-bound", "switchover", "leader-election", "kubelet", "add-on", "controller"
 ]
 
 
@@ -26,6 +26,7 @@ class AnnouncedDowntime(msgspec.Struct, frozen=True, kw_only=True, order=True):
             permits the eviction of a leader whose rolling restart stalls. "kubelet" if its node is
             upgraded without a drain, because a new kubelet can restart pods or mark them unready.
             "add-on" if a new version of its add-on stops all its pods before it starts one.
+            "controller" if an older controller manager replaces its only pod.
         seconds: The predicted duration of one outage.
         nodes: The drained nodes that ran the affected pods when the plan was made.
         services: The Services that select the workload, as "namespace/Service/name".
@@ -44,7 +45,7 @@ class AnnouncedDowntime(msgspec.Struct, frozen=True, kw_only=True, order=True):
     @property
     def occasion(self) -> str:
         """When the outage occurs, as the end of a sentence."""
-        return "per version change" if self.add_on else "per drain"
+        return "per version change" if self.add_on or self.cause == "controller" else "per drain"
 
     @property
     def is_predicted(self) -> bool:

@@ -252,7 +252,8 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
     """An etcd snapshot that was verified with a test restore.
 
     `path` is on the workstation, `size` is in bytes, `etcd` is the version of the source member,
-    and `verification` describes the result of the test restore.
+    and `verification` describes the result of the test restore. `served` is the highest Kubernetes
+    minor version that had written to the data, if it is known.
     """
 
     step: str
@@ -262,6 +263,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
     revision: int
     etcd: OptionalVersion
     verification: str
+    served: OptionalVersion = ""
 
 
 class BackupRecord(Detail, frozen=True, kw_only=True, tag="backup"):
@@ -323,9 +325,11 @@ class NetworkTested(Detail, frozen=True, kw_only=True, tag="pod-network-tested")
 
 
 class BaselineChanged(Detail, frozen=True, kw_only=True, tag="availability-baseline"):
-    """The availability baseline by subject: in full at first, and then only its changes."""
+    """The availability baseline by subject: in full at first, and then only its changes.
+    `down` has the subjects that pawl saw without a healthy replica before it changed anything."""
 
     changes: dict[str, Baseline]
+    down: tuple[str, ...] = ()
 
 
 class OutageChanged(Detail, frozen=True, kw_only=True, tag="outage"):

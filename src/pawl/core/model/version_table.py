@@ -36,6 +36,12 @@ EMULATION_RANGE = 3
 """The maximum number of earlier minor versions that a Kubernetes binary can emulate (same source as
 `EMULATION_FLOOR`)."""
 
+# The controller manager
+
+REVISION_FORMAT_CHANGED = Minor(1, 34)
+"""The first minor version whose ControllerRevisions omit `creationTimestamp: null`. An older
+controller manager treats such a revision as outdated (kubernetes/kubernetes#134773)."""
+
 # The kubelet
 
 DOCKERSHIM_REMOVED = Minor(1, 24)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from pawl.core.model.actions import BackupEtcd
 from pawl.core.model.actions.controllers import CORE_CONTROLLERS
 from pawl.core.model.facts import machines
@@ -13,12 +15,14 @@ from pawl.core.planning.control_plane_steps import (
     api_server_change,
     change_api_server,
     change_controller,
+    controller_change,
     emulate_release,
 )
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.etcd import needs_downgrade, stops_with_api_server
 from pawl.core.rules import skew
 from pawl.core.rules.rollback_limits import served_minors
+from pawl.core.rules.rollback_restarts import restarts_workloads
 from pawl.core.rules.versions import version_of
 
 
@@ -31,13 +35,23 @@ def controllers(state: ClusterState) -> list[Controller]:
     ]
 
 
-def roll_back_controllers(draft: Draft, release: Version) -> None:
+def roll_back_controllers(draft: Draft, release: Version, *, defer_restarts: bool = False) -> None:
     """Add a step for each controller that runs another release of the same or a later minor
-    version. Those that are down go first, and leaders go last."""
+    version. Those that are down go first, and leaders go last. With `defer_restarts`, a controller
+    whose old binary would restart workloads only emulates that binary's version."""
     ordered = sorted(controllers(draft.state), key=lambda c: (c.healthy, c.component, c.leader))
     for c in ordered:
         current = version_of(c.component, c, draft.state)
         if current is None or current == release or current.minor_line < release.minor_line:
+            continue
+        action, old = controller_change(draft.state, c, release), release.minor_line
+        if defer_restarts and restarts_workloads(action):
+            draft.add(
+                f"control-plane/{release}/emulate-{c.component}/{c.host}",
+                replace(action, target=action.source, emulate=str(old)),
+                phase="control-plane",
+                why=f"Emulates {old} for now, because the old binary restarts StatefulSets.",
+            )
             continue
         draft.stage("control-plane", c.host, c.component, release)
         why = "Rolls back the controller, which must not be newer than any API server."

@@ -65,7 +65,9 @@ def plan_early_emulation(draft: Draft, release: Version) -> None:
     if servers:
         why = "Takes a snapshot before the old version changes any object."
         back_up(draft, f"{base}/backup", why)
-    roll_back_controllers(draft, release)
+    # The emulation may repair a webhook that would reject the pods of restarted StatefulSets.
+    has_stateful_sets = any(workload.kind == "StatefulSet" for workload in state.workloads)
+    roll_back_controllers(draft, release, defer_restarts=bool(servers) and has_stateful_sets)
     proxy = state.add_on(KUBE_PROXY)
     check = CheckNodeHealth(
         nodes=tuple(node.name for node in state.nodes if node.ready),
@@ -78,6 +80,7 @@ def plan_early_emulation(draft: Draft, release: Version) -> None:
             why = f"Monitors the cluster while the new binaries emulate {old}."
             draft.soak(f"{base}/soak", "control-plane", why, seconds=SOAK_SECONDS)
         draft.add(f"{base}/check-nodes/{server.host}", check, phase="control-plane", why=checks)
+    roll_back_controllers(draft, release)
 
 
 def warnings(draft: Draft, state: ClusterState) -> Iterator[Finding]:

@@ -59,6 +59,7 @@ class OutOfServiceRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 PlanStatus = Literal["running", "ended"]
+NoteName = Literal["served", "run"]
 
 RECOVER_AFTER_SECONDS, ENABLE_AFTER_SECONDS = 90.0, 150.0
 """The seconds without a command from pawl after which a host's watchdog starts the temporarily
@@ -93,6 +94,11 @@ class Hosts(Protocol):
     async def plan_status(self, host: str, digest: str) -> PlanStatus | None:
         """Return whether the host has an upgrade plan recorded as "running" or "ended" (see
         `record_plan`), or None if it has no record. Read-only."""
+        ...
+
+    async def write_note(self, host: str, name: NoteName, text: str, epoch: int) -> None:
+        """Store one line of the cluster's history in a file that only root can write. Each
+        observation returns it in `Host.notes`."""
         ...
 
     async def uptime(self, host: str) -> float:

@@ -14,6 +14,7 @@ import msgspec
 
 from pawl.core.model.conditions import Verdict
 from pawl.core.model.facts.cluster import KubeadmState, Taint
+from pawl.core.model.facts.workloads import ForcedRestart
 
 if TYPE_CHECKING:
     from pawl.core.ports.watch import WatchEvent
@@ -209,6 +210,11 @@ class Kube(Protocol):
 
     async def restart_denial(self, workload: str) -> str | None:
         """Send a restart as a server-side dry run, and return why it would fail, or None."""
+        ...
+
+    async def forced_restarts(self) -> list[ForcedRestart]:
+        """Return the StatefulSets whose revision has the format of `REVISION_FORMAT_CHANGED`, with
+        the result of a dry run of their pod. Raises `StepFailed` or `Unreachable`."""
         ...
 
     async def lease_holders(self) -> list[str]:

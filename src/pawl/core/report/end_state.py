@@ -27,48 +27,66 @@ from pawl.core.report.indicators import Indicator
 from pawl.core.verify.analysis.pack import not_passed
 
 SKIPPED_NODES = "skipped nodes"
-MAX_NAMED = 8
-"""The number of recoveries that the verdict names. The report's notes list the others."""
+MAX_NAMED = 3
+"""The number of subjects that one sentence of the verdict names. The report's notes list all."""
+_RESULTS = {
+    "healthy": ("is still down", "are still down"),
+    "unknown": (
+        "is still down, and its health before the upgrade is unknown",
+        "are still down, and their health before the upgrade is unknown",
+    ),
+    "recovered": ("recovered after {}", "recovered after at most {}"),
+    "removed": ("was replaced or removed after {}", "were replaced or removed after at most {}"),
+    "repaired": ("recovered during the preceding repair",) * 2,
+    "replaced": tuple(
+        f"{verb} replaced or removed during the preceding repair" for verb in ("was", "were")
+    ),
+    "down": (
+        "is still down, as it was before the upgrade",
+        "are still down, as they were before the upgrade",
+    ),
+}
+"""The singular and the plural for each result of a recovery, in the order of the verdict."""
 
 
-def describe_recoveries(records: Iterable[Recovery], start: float) -> list[str]:
-    """Return a sentence for each subject that was down at the Unix time `start`, worst first."""
-    sentences, repaired = [], []
-    for record in sorted(records, key=lambda r: (not r.is_unresolved, r.status == "down")):
-        if record.status == "recovered" and (record.at or start) < start:
-            repaired.append(record.subject)
-            continue
-        if record.status != "down":
-            verb = "recovered" if record.status == "recovered" else "was replaced or removed"
-            result = f"{verb} after {format_duration(max(0.0, (record.at or start) - start))}"
-            if record.at and record.at < start:
-                result = f"{verb} during the preceding repair"
-        elif record.before_upgrade == "down":
-            result = "is still down, as it was before the upgrade"
-        elif record.before_upgrade == "unknown":
-            result = "is still down, and its health before the upgrade is unknown"
+def _group_recoveries(records: Iterable[Recovery], start: float) -> list[tuple[list[str], str]]:
+    """Return the subjects that were down at the Unix time `start`, with the result they share."""
+    groups: dict[str, list[Recovery]] = {result: [] for result in _RESULTS}
+    for record in records:
+        if record.status == "down":
+            groups[record.before_upgrade].append(record)
+        elif (record.at or start) < start:
+            groups["repaired" if record.status == "recovered" else "replaced"].append(record)
         else:
-            result = "is still down"
-        sentences.append(f"{record.subject} {result}.")
-    if repaired:
-        sentences.append(f"{abbreviate(repaired, 4)} recovered during the preceding repair.")
-    return sentences
+            groups[record.status].append(record)
+    found = []
+    for result, group in groups.items():
+        if group:
+            seconds = max(0.0, *((record.at or start) - start for record in group))
+            phrase = _RESULTS[result][len(group) > 1].format(format_duration(seconds))
+            found.append(([record.subject for record in group], phrase))
+    return found
+
+
+def recovery_notes(records: Iterable[Recovery], start: float) -> list[str]:
+    """Return the complete form of each sentence that the verdict abbreviates."""
+    groups = _group_recoveries(records, start)
+    return [f"{', '.join(names)} {phrase}." for names, phrase in groups if names[MAX_NAMED:]]
 
 
 def recovery_indicator(records: Sequence[Recovery], start: float) -> Indicator | None:
     """Return whether a rollback has helped, or None if nothing was down at its start."""
     if not records:
         return None
-    sentences = describe_recoveries(records, start)
-    if others := len(sentences[MAX_NAMED:]):
-        sentences[MAX_NAMED:] = [f"The report's notes list {others} more."]
+    groups = _group_recoveries(records, start)
+    sentences = [f"{abbreviate(names, MAX_NAMED)} {phrase}" for names, phrase in groups]
     unresolved = sum(record.is_unresolved for record in records)
     return Indicator(
         name="still down",
         value=str(unresolved),
         target="0",
         ok=not unresolved,
-        description=" ".join(sentences).removesuffix("."),
+        description=". ".join(sentences),
     )
 
 

@@ -290,7 +290,7 @@ def build(
         inventory=compare(before, after),
         measured=measured,
         notes=(
-            *end_state.describe_recoveries(were_down, started.at)[end_state.MAX_NAMED :],
+            *end_state.recovery_notes(were_down, started.at),
             *inventory_notes,
             *pod_network_notes(run_events),
             *filter(None, [summarize_drains(drains)]),

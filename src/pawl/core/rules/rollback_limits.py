@@ -13,6 +13,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.effective_version import effective_api_server_minor
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.rules.canary import canary_host
+from pawl.core.rules.rollback_history import damaged_notes, highest_served
 from pawl.core.rules.versions import version_of
 
 
@@ -65,13 +66,23 @@ def is_finalized(state: ClusterState, minor: Minor) -> bool:
 
 def downgrade_blocker(state: ClusterState, minor: Minor) -> str | None:
     """Return why the API servers cannot return to `minor` with their data, or None if they can."""
-    if not serves_newer(state, minor):
+    binaries = api_server_versions(state)  # The machines of a group report none while down.
+    if binaries and not serves_newer(state, minor):
         return None
-    newest = max(api_server_versions(state)).minor_line
-    if newest > minor + 1:
+    if binaries and (newest := max(binaries).minor_line) > minor + 1:
         return (
             f"The API servers run {newest}, and pawl rolls back only one minor version, not to "
             f"{minor}."
+        )
+    if (highest := highest_served(state)) and highest > minor + 1:
+        return (
+            f"The cluster has run {highest}, and pawl rolls back only one minor version, not to "
+            f"{minor}. The minimum compatibility version is {highest + -1}."
+        )
+    if damaged := damaged_notes(state):
+        return (
+            f"The file *.epoch.served on {damaged[0]}, next to `layout.epoch_file`, is unreadable. "
+            "Write the highest minor version that the cluster has run into it, and try again."
         )
     for server in state.api_servers:
         in_use = state.installed(server.host, "kube-apiserver").flags

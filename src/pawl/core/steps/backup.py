@@ -17,6 +17,7 @@ from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifacts
 from pawl.core.ports.etcd import Snapshot
 from pawl.core.rules.etcd import snapshot_tools
+from pawl.core.rules.rollback_history import highest_served
 from pawl.core.rules.versions import version_of
 from pawl.core.steps import etcd_health, staging
 from pawl.core.steps.executors import performs
@@ -62,6 +63,7 @@ async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
         revision=snapshot.revision,
         etcd=str(version or ""),
         verification=proof,
+        served=str(highest_served(state) or ""),
     )
     ctx.record(BackupRecord(backup=record, **ctx.stamp()))
     await _prune(ctx, directory)

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from functools import partial
 
 from pawl.core.drain.execution.node_markers import observe_nodes
+from pawl.core.engine import gate
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
 from pawl.core.model.actions import UpgradeController, UpgradeKubeProxy
@@ -23,9 +24,11 @@ from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.lease_identity import belongs_to, names_of
 from pawl.core.rules import health, skew
+from pawl.core.rules.rollback_restarts import restarts_workloads
 from pawl.core.steps import component
 from pawl.core.steps.executors import performs
 from pawl.core.steps.reachability import wait_for_host
+from pawl.core.steps.restart_checks import new_pods_are_admitted
 
 CONTROLLER_SECONDS = 60.0
 LEADER_ELECTION_SECONDS = 60.0
@@ -49,9 +52,12 @@ async def upgrade_controller(action: UpgradeController, ctx: Context) -> str:
         previous_flags=partial(flags.with_emulation, minor=emulated),
     )
 
+    admission = partial(new_pods_are_admitted, action, ctx)
+    if not installed.up:  # There is no stop whose gate would check this.
+        await gate.require(ctx, admission)
     while await controller.needs_stop():
         await controller.prepare()
-        await controller.stop()
+        await controller.stop(conditions=[admission] if restarts_workloads(action) else [])
     is_replaced = (
         not controller.installed.up and controller.installed.selected_version != action.target
     )

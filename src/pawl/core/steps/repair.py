@@ -24,6 +24,7 @@ from pawl.core.rules.health import API_SERVER
 from pawl.core.steps import api_server, binaries, component, etcd_health, startup_failure
 from pawl.core.steps.executors import performs
 from pawl.core.steps.reachability import wait_for_host
+from pawl.core.steps.restart_checks import new_pods_are_admitted
 from pawl.core.steps.static_pods import PARTS
 
 _HEALTH: frozenset[StatePart] = frozenset({"etcd", "api"})
@@ -60,6 +61,7 @@ async def _repair(action: RepairComponent, ctx: Context) -> None:
     host = action.host
     if action.component == "etcd":
         await gate.require(ctx, partial(_can_read_data, action, ctx))
+    await gate.require(ctx, partial(new_pods_are_admitted, action, ctx))
     await _stop(action, ctx)
     try:
         await _start(action, ctx)

@@ -11,6 +11,7 @@ from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import KubeadmState, Taint
 from pawl.core.model.facts.flags import with_defaults
+from pawl.core.model.facts.workloads import ForcedRestart
 from pawl.core.model.kube import external_traffic
 from pawl.core.model.version import Version
 from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
@@ -61,6 +62,15 @@ class SimKube(SimPort):
     async def restart_denial(self, workload: str) -> str | None:
         deployments = (await self._call_api()).pods.deployments
         return next((d.restart_denial for d in deployments if d.key == workload), None)
+
+    async def forced_restarts(self) -> list[ForcedRestart]:
+        pods = (await self._call_api()).pods
+        denial = "failed calling webhook" if pods.rejects_pods and pods.rejects_pods() else ""
+        return [
+            ForcedRestart(workload=d.key, pods=d.replicas, replicas=d.replicas, denial=denial)
+            for d in pods.deployments
+            if d.kind == "StatefulSet" and d.replicas and d.has_new_revision
+        ]
 
     async def lease_holders(self) -> list[str]:
         pods = (await self._call_api()).pods

@@ -153,6 +153,8 @@ class Deployment:
     restart_denial: str | None = None
     elects_leader: bool = False
     breaks_on: str = ""
+    has_new_revision: bool = True
+    """Whether a StatefulSet was created or changed since `REVISION_FORMAT_CHANGED`."""
     annotations: dict[str, str] = field(default_factory=dict)
     revision: int = 0
     temporary_changes: dict[str, str] = field(default_factory=dict)

@@ -19,7 +19,7 @@ PORTS = {
         "evict restart delete_node",
         "watch pods_on write_record read_record kubeadm_config add_kubeadm_flags cordon uncordon "
         "kubeadm_state set_kubeadm_version "
-        "set_scale_down taint untaint restart_denial lease_holders "
+        "set_scale_down taint untaint restart_denial forced_restarts lease_holders "
         "set_load_balancer_exclusion test_images delete_image_tests "
         "replica_status cpu_utilization volumes_attached",
     ),
@@ -27,7 +27,7 @@ PORTS = {
         hosts.Hosts,
         "reboot",
         "claim postpone_recovery record_plan plan_status uptime component_log file_identity "
-        "active_package_manager remove_staged watch_cordon has_v2_data restore_snapshot",
+        "active_package_manager remove_staged watch_cordon has_v2_data restore_snapshot write_note",
     ),
     "runtime": (
         hosts.Runtime,

@@ -53,6 +53,12 @@ elif [ -d /sys/fs/cgroup/memory ]; then
 	emit cgroup 1
 fi
 first_line epoch "$epoch" 0
+for note in served run; do # written by guard.sh; an empty or unreadable file must not look like a missing one
+	[ -e "$epoch.$note" ] || continue
+	line=''
+	read -r line 2>/dev/null <"$epoch.$note"
+	emit note "$note" "${line:-unreadable}"
+done
 kubelet_stopped=''
 for record in "$epoch.stopped"/*/record; do # written by guard.sh; units start automatically after a reboot
 	[ -r "$record" ] || continue

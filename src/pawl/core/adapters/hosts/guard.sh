@@ -592,6 +592,10 @@ plan) # DIGEST running|ended: record the status of a verified plan, so that anot
 	echo "$2" >"$epoch_file.plans/$1.new"
 	install_file "$epoch_file.plans/$1" "$epoch_file.plans/$1.new"
 	;;
+note) # NAME TEXT: store one line of the cluster's history, which facts.sh prints
+	printf '%s\n' "$2" >"$epoch_file.$1.new" || fail 74 "$epoch_file.$1 cannot be written; check the free disk space"
+	install_file "$epoch_file.$1" "$epoch_file.$1.new"
+	;;
 commit) # UPLOADED FINAL: verify an upload against the SHA-256 list on stdin, sync it, and rename it to FINAL
 	uploaded=$1 final=$2
 	checksums=$(cat)

@@ -72,6 +72,7 @@ prints "tasks", the timestamp that it uses to detect container changes."""
 MAX_FACTS_BYTES = 4 << 20
 """The size limit in bytes for the output of the host inspection script. The list of container
 images on a control plane node is the largest part."""
+MAX_NOTE_LENGTH = 2000
 DISKS = ("/", "/var/lib/kubelet", "/var/lib/containerd", "/var/lib/containers", "/var/lib/docker")
 
 
@@ -257,6 +258,7 @@ def _parse_lines(
     files: dict[str, list[str]] = {}
     disk_free: dict[str, int] = {}
     single: dict[str, str] = {}
+    notes: dict[str, str] = {}
     missing_tools: list[str] = []
     stopped: set[str] = set()
     placed: dict[str, float] = {}
@@ -286,6 +288,8 @@ def _parse_lines(
                 binaries[component] = (path, printed_version(component, version_output))
             case "missing-tool", [tool]:
                 missing_tools.append(single_line(tool))
+            case "note", [("served" | "run") as note, *text]:
+                notes[note] = single_line(" ".join(text))[:MAX_NOTE_LENGTH]
             case "stopped", [component]:
                 stopped.add(component)
             case "unit", [unit, active, restarts, since, executable] if unit in component_of:
@@ -347,6 +351,7 @@ def _parse_lines(
         boot_id=single.get("boot-id", ""),
         hostname=single_line(single.get("hostname", "")),
         epoch=_parse_int(single.get("epoch", "")) or 0,
+        notes=notes,
         installed=tuple(
             Installed(component=c, **fields[c])
             for c in (*MANAGED_COMPONENTS, "kubectl")

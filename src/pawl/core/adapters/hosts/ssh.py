@@ -38,7 +38,7 @@ from pawl.core.model.json_input import decode_json
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.text import single_line
-from pawl.core.ports.hosts import CHECK_TTL_SECONDS, OutOfServiceRecord, PlanStatus
+from pawl.core.ports.hosts import CHECK_TTL_SECONDS, NoteName, OutOfServiceRecord, PlanStatus
 
 GUARD = resources.files("pawl.core.adapters.hosts").joinpath("guard.sh").read_text()
 
@@ -257,6 +257,9 @@ class SshHosts:
         path = f"{self._layout.epoch_file}.plans/{digest}"
         text = (await self.query(host, ["/bin/sh", "-c", _READ, "sh", path]))[1:].strip()
         return "running" if text == "running" else "ended" if text == "ended" else None
+
+    async def write_note(self, host: str, name: NoteName, text: str, epoch: int) -> None:
+        await self.guarded(host, epoch, "note", name, text)
 
     async def uptime(self, host: str) -> float:
         result = await self.connections.query(

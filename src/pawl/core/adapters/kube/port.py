@@ -8,7 +8,7 @@ import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
-from pawl.core.adapters.kube import image_test
+from pawl.core.adapters.kube import image_test, revisions
 from pawl.core.adapters.kube.client import KubeClient, KubeDenied, KubeRefused
 from pawl.core.adapters.kube.kubeadm_config import (
     for_rollback,
@@ -25,6 +25,7 @@ from pawl.core.model.conditions import Verdict
 from pawl.core.model.errors import Temporary, Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import KubeadmState, Taint
+from pawl.core.model.facts.workloads import ForcedRestart
 from pawl.core.model.kube.api_objects import ConfigMapPart, ControllerPart, NodePart
 from pawl.core.model.kube.api_pods import MovingPod
 from pawl.core.model.kube.kinds import PATHS
@@ -186,6 +187,9 @@ class ApiKube:
 
     async def restart_denial(self, workload: str) -> str | None:
         return await self.restart(workload, "1970-01-01T00:00:00Z", dry_run=True)
+
+    async def forced_restarts(self) -> list[ForcedRestart]:
+        return await revisions.forced_restarts(self._client)
 
     async def lease_holders(self) -> list[str]:
         selector = {"fieldSelector": "metadata.namespace!=kube-node-lease"}

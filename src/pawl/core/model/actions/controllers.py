@@ -7,6 +7,7 @@ from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.effective_version import effective_controller_minor
 from pawl.core.model.names import Name, OptionalVersion, VersionText
+from pawl.core.model.version import Minor
 
 CORE_CONTROLLERS = ("kube-controller-manager", "kube-scheduler")
 CONTROLLERS = (*CORE_CONTROLLERS, "cloud-controller-manager")
@@ -27,6 +28,14 @@ class UpgradeController(ComponentAction, frozen=True, kw_only=True, tag="upgrade
     def runs(self, state: ClusterState) -> str | None:
         controller = state.controller(self.component, self.host)
         return controller.version if controller else None
+
+    def is_at_target(self, state: ClusterState) -> bool | None:
+        controller = state.controller(self.component, self.host)
+        if controller and self.emulate and self.source == self.target:
+            # The step only lowers the emulated version, and a later one may lower the binary.
+            minor = effective_controller_minor(controller, state)
+            return None if minor is None else minor <= Minor.parse(self.emulate)
+        return super().is_at_target(state)
 
     def is_complete(self, state: ClusterState) -> bool | None:
         controller, at_target = (

@@ -352,6 +352,7 @@ class Host(Fact, frozen=True, kw_only=True):
         machine_id: An ID that changes when the machine is recreated.
         boot_id: An ID that changes with each boot.
         epoch: The highest fencing epoch that the host has accepted.
+        notes: The lines that `Hosts.write_note` has stored, by name. They are not validated.
         installed: The components on the host.
         can_run_watchdog: Whether /etc/systemd/system is writable.
         etcd_data: Identifies etcd's data disk by the inode and creation time of its data. It is ""
@@ -381,6 +382,7 @@ class Host(Fact, frozen=True, kw_only=True):
     boot_id: str = ""
     hostname: str = ""
     epoch: int = 0
+    notes: dict[str, str] = {}
     installed: tuple[Installed, ...] = ()
     disk_free: dict[str, int] = {}
     etcd_data: str | None = None
@@ -470,6 +472,8 @@ class ClusterState(Fact, frozen=True, kw_only=True):
     virtual nodes, which do not appear in any other field. Without `etcd_access`, pawl has no etcd
     credentials, and `members` is empty. `uid` is the last known UID of the kube-system namespace.
     `kubeadm` is None if kubeadm does not manage the cluster or its ConfigMap could not be read.
+    `recorded_minor` is the highest minor version that the journal or a ConfigMap shows as served.
+    Only the planning of a rollback sets it.
     """
 
     cluster: str
@@ -490,6 +494,7 @@ class ClusterState(Fact, frozen=True, kw_only=True):
     workloads: tuple[Workload, ...] = ()
     add_ons: tuple[AddOn, ...] = ()
     kubeadm: KubeadmState | None = None
+    recorded_minor: str = ""
     unread: tuple[Unread, ...] = ()
 
     @property

@@ -27,6 +27,16 @@ class Workload(Fact, frozen=True, kw_only=True):
     nodes: tuple[str, ...] = ()
 
 
+class ForcedRestart(Fact, frozen=True, kw_only=True):
+    """A workload ("namespace/Kind/name") of which an older controller manager would replace `pods`
+    pods. `denial` is the API server's reason for rejecting a new pod, or ""."""
+
+    workload: str
+    pods: int
+    replicas: int
+    denial: str = ""
+
+
 class ApiService(Fact, frozen=True, kw_only=True):
     """An APIService. `service` is its backend as "namespace/Service/name", or "" if the API server
     serves it. `problem` is the reason why it is unavailable, or ""."""

@@ -10,11 +10,13 @@ from pawl.core.model.actions import (
     InstallAddOn,
     NodeAction,
     PublishTemplate,
+    ReplaceMachine,
     UpgradeAddOns,
     UpgradeApiServerAndEtcd,
     UpgradeControlPlaneNode,
 )
 from pawl.core.model.actions.action import Action, ComponentAction
+from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.facts import images, machines
 from pawl.core.model.facts.add_ons import KUBE_PROXY
@@ -56,6 +58,18 @@ def records_of(plan: Plan, run: str, view: RunState | None = None) -> list[Upgra
         hops[-1].append(action)
     etcd = _etcd_releases(plan, actions)
     return [_record(plan, run, hop, etcd) for hop in hops]
+
+
+def served_by_run(plan: Plan, view: RunState) -> Minor | None:
+    """Return the highest minor version that a run's journal shows an API server to have served."""
+    found = [minor_of(plan.origin.from_minor if plan.origin else "")]
+    for action in (part for s in plan.steps if view.step(s.id).done for part in _parts(s.action)):
+        match action:
+            case ApiServerAction():
+                found.append(minor_of(action.emulate or action.target))
+            case ReplaceMachine(role="control-plane"):
+                found.append(minor_of(action.target))
+    return max(filter(None, found), default=None)
 
 
 def _parts(action: Action) -> Iterator[Action]:

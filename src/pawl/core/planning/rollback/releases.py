@@ -10,6 +10,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code
 from pawl.core.model.upgrade_record import UpgradeRecord, VersionChange
 from pawl.core.model.version import Minor, Version, release_prefix
+from pawl.core.rules.rollback_history import highest_served
 from pawl.core.rules.rollback_limits import api_server_versions
 from pawl.core.rules.versions import running, version_of
 
@@ -85,6 +86,8 @@ def before_unrecorded_upgrade(history: Sequence[UpgradeRecord], state: ClusterSt
         for version in map(Version.parse, _staged_releases("kube-apiserver", state)):
             if version < newest and version.minor_line == newest.minor_line:
                 return str(version)
+    if (highest_served(state) or upgraded) > newest.minor_line:
+        return str(newest)  # The cluster has been rolled back, and cannot go further.
     return str(newest.minor_line + -1)
 
 

@@ -26,6 +26,7 @@ from pawl.core.steps.groups.replacement import (
     untaint_group,
 )
 from pawl.core.steps.node_checks import has_no_local_data
+from pawl.core.steps.restart_checks import new_pods_are_admitted
 
 
 @performs(PublishTemplate)
@@ -51,6 +52,8 @@ async def replace_machine(action: ReplaceMachine, ctx: Context) -> str:
         await settle_replacements(ctx)
     if control.unfinished:
         await gate.require(ctx, control.is_authorized)
+    else:
+        await gate.require(ctx, partial(new_pods_are_admitted, action, ctx))
     if control.unfinished and control.record.discarding:
         await discard(ctx, action, control)
     record = control.unfinished

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from pawl.core.model.events import AnyEvent, BaselineChanged, StateObserved, of_type
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.outages import API, EarlierHealth, Recovery
-from pawl.core.ports.watch import CONTROLLER_KINDS
 from pawl.core.rules import health
 from pawl.core.verify.availability.applications import Availability
 
@@ -29,35 +28,30 @@ class UpgradeBaseline:
 
     def __init__(self, events: Sequence[AnyEvent]) -> None:
         baselines = of_type(events, BaselineChanged)
-        self._has_applications = bool(baselines)
-        self._healthy, self._existing = set[str](), set[str]()
+        self._healthy, self._down = set[str](), set[str]()
         self.backends: dict[str, tuple[str, ...]] = {}
         """The workloads behind each Service."""
         for event in baselines:
+            if event.run == baselines[0].run:  # A later run may have seen the first one's damage.
+                self._down.update(event.down)
             for name, baseline in event.changes.items():
                 if baseline.healthy:
                     self._healthy.add(name)
                 if baseline.healthy and "/Service/" in name:
                     self.backends[name] = baseline.workloads
         for state in [e.state for e in of_type(events, StateObserved) if e.when == "before"][:1]:
-            components = component_health(state)
-            self._healthy.update(name for name, works in components.items() if works)
-            self._existing.update(components, (api.subject for api in state.unavailable_apis))
+            for name, works in component_health(state).items():
+                (self._healthy if works else self._down).add(name)
+            self._down.update(api.subject for api in state.unavailable_apis)
             for workload in state.workloads:
-                if baselines and workload.desired:
-                    self._existing.add(f"{workload.namespace}/{workload.kind}/{workload.name}")
+                if workload.desired and not workload.ready:
+                    self._down.add(f"{workload.namespace}/{workload.kind}/{workload.name}")
 
     def health(self, subject: str) -> EarlierHealth:
-        """Return the health of a subject. It is unknown if the subject was created later."""
+        """Return the health of a subject. It is unknown unless pawl observed the subject."""
         if subject in self._healthy:
             return "healthy"
-        if subject in self._existing:
-            return "down"
-        # The cluster state does not list probed services, bare pods or custom controllers.
-        parts = subject.split("/")
-        is_custom = len(parts) == 3 and parts[1] not in CONTROLLER_KINDS
-        is_unlisted = is_custom or subject.startswith("service ")
-        return "down" if is_unlisted and self._has_applications else "unknown"
+        return "down" if subject in self._down else "unknown"
 
 
 class Recoveries:
