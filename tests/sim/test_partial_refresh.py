@@ -67,3 +67,16 @@ async def test_refresh_keeps_what_only_a_full_observation_reads() -> None:
     before = await observer.observe()
 
     assert (await observer.refresh(before)).unavailable_apis == before.unavailable_apis != ()
+
+
+@virtual
+async def test_empty_node_list_is_an_error_while_a_kubelet_runs() -> None:
+    cluster = SimCluster(workers=1, workloads=False)
+    observer = cluster.session().observer
+    before = await observer.observe()
+    del cluster.world.nodes["worker-1"]
+
+    for state in (await observer.observe(), await observer.refresh(before)):
+        assert [u.source for u in state.unread] == ["nodes"]
+    cluster.world.stop(cluster.world.hosts["worker-1"], "kubelet")
+    assert (await observer.observe()).complete

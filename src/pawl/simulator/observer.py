@@ -16,7 +16,7 @@ from pawl.core.model.facts.cluster import (
     with_known_evidence,
 )
 from pawl.core.ports.observer import ALL_PARTS, Sample, StatePart
-from pawl.core.ports.refresh import Reading, is_skipped, refresh
+from pawl.core.ports.refresh import Reading, is_skipped, refresh, with_missing_nodes_error
 from pawl.simulator.observe import observe_host, observe_node, snapshot
 from pawl.simulator.process import SimPort
 
@@ -33,7 +33,7 @@ class SimObserver(SimPort):
         self, known: ClusterState | None = None, sample: Sample | None = None
     ) -> ClusterState:
         remaining = await self._begin_read(OBSERVE)
-        state = self._read()
+        state = with_missing_nodes_error(self._read())
         await self._end_read(remaining)
         if known is None or sample is None:
             return state

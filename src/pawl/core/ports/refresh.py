@@ -142,12 +142,28 @@ def _with_parts(before: ClusterState, reading: Reading) -> ClusterState:
     if "nodes" not in parts:  # The Leases are read together with the nodes.
         controllers = tuple(_with_known_role(c, before) for c in controllers)
     kept = (u for u in before.unread if is_skipped(u, parts, reading.skipped_hosts))
-    return replace(
+    state = replace(
         state,
         controllers=controllers,
         nodes=with_proxy_versions(state.nodes, state.hosts),
         unread=(*kept, *fresh.unread),
     )
+    return with_missing_nodes_error(state) if "nodes" in parts else state
+
+
+def with_missing_nodes_error(state: ClusterState) -> ClusterState:
+    """Add a read error if the API lists no nodes although a kubelet runs. A plan for such a state
+    would omit the nodes, and could not check their version skew."""
+    if state.nodes or any(u.source == "nodes" for u in state.unread):
+        return state
+    for host in state.hosts:
+        if "worker" in host.roles and host.component("kubelet").state == "up":
+            why = (
+                f"the API lists none, although a kubelet runs on {host.name}. Check that the "
+                "kubeconfig selects this cluster, and restart any kubelet whose Node was deleted"
+            )
+            return replace(state, unread=(*state.unread, Unread(source="nodes", why=why)))
+    return state
 
 
 def _with_known_role(controller: Controller, before: ClusterState) -> Controller:

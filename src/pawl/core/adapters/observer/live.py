@@ -55,7 +55,7 @@ from pawl.core.model.settings.machines import ApiWorker, HostConfig, UnlistedHos
 from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.observer import ALL_PARTS, Sample, StatePart
-from pawl.core.ports.refresh import Reading, refresh, with_proxy_versions
+from pawl.core.ports.refresh import Reading, refresh, with_missing_nodes_error, with_proxy_versions
 from pawl.core.ports.shared_call import SharedCall
 
 T = TypeVar("T")
@@ -158,7 +158,7 @@ class LiveObserver:
             read = self._client.find("/api/v1/namespaces/kube-system", ApiObject, 403)
             found = await self._read_source("kube-system UID", read, None, [] if uid else failures)
             uid = found.metadata.uid if found else uid
-        return ClusterState(
+        state = ClusterState(
             cluster=self._config.cluster,
             uid=uid,
             taken_at=taken_at,
@@ -179,6 +179,7 @@ class LiveObserver:
             kubeadm=await self._read_kubeadm() if kube.nodes else None,
             unread=(*failures, *etcd_unread, *kube.unread, *unlisted),
         )
+        return with_missing_nodes_error(state)
 
     async def refresh(
         self,
