@@ -262,3 +262,23 @@ async def test_repair_keeps_the_quorum_and_the_last_serving_api_server(
         perform_as(ctx, RepairComponent(host=HOST, component=API, source="1.36.1", target="1.36.0"))
         show(ctx, edited(ctx.state, *changes))
         assert await check(ctx, component) == expected
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ([], "unknown"),
+        ([DRAINED], "holds"),
+        ([edit(edits.balancer, HOST, check="down")], "holds"),
+        ([api(state="starting", restarts=1)], "holds"),
+    ],
+)
+@virtual
+async def test_repair_does_not_stop_a_server_that_only_the_workstation_cannot_reach(
+    changes: list[Edit], expected: str
+) -> None:
+    async with step_context(stacked(3)) as ctx:
+        ctx.plan = replace(ctx.plan, kind="repair")
+        perform_as(ctx, RepairComponent(host=HOST, component=API, source="1.36.1", target="1.36.0"))
+        show(ctx, edited(ctx.state, unready(2, version=None), *changes))
+        assert await check(ctx, API) == expected

@@ -125,7 +125,20 @@ async def _is_dispensable(ctx: Context, host: str, components: Collection[str]) 
         is_proven = name == "etcd" and health.has_proven_quorum(state)
         if is_proven or not _has_just_crashed(state, host, name):
             return Unknown(_describe_risk(state, host, name))
+    if API_SERVER in components and _serves_only_other_clients(state, host):
+        return Unknown(
+            f"API server {host} does not respond to pawl, but passes the load balancer's health "
+            "check. Check the route from this machine to it."
+        )
     return HOLDS
+
+
+def _serves_only_other_clients(state: ClusterState, host: str) -> bool:
+    """Return whether the load balancer sends traffic to an API server that pawl cannot reach."""
+    entry = state.balancer_member(host)
+    is_routed = entry is not None and (entry.admin, entry.check) == ("ready", "up")
+    is_unknown = health.assess(state, host, API_SERVER).status == "unknown"
+    return is_routed and is_unknown and not _has_just_crashed(state, host, API_SERVER)
 
 
 def _has_just_crashed(state: ClusterState, host: str, component: str) -> bool:
