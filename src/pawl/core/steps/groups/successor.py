@@ -182,6 +182,13 @@ async def enter_service(ctx: Context, action: GroupAction, new: Machine) -> None
         if balancer and await api_server.balancer_entry(balancer, new.name, ctx.state) is None:
             async with ctx.effect("add-to-balancer", new.name, on_host=False) as epoch:
                 await balancer.add(new.name, new.address, epoch)
+            # A new backend is disabled, and `enter_balancer` ignores a server that is not listed.
+            unlisted = f"the load balancer does not list {new.name}, although pawl has added it."
+            await ctx.until(
+                lambda state: None if state.balancer_member(new.name) else unlisted,
+                seconds=ctx.policy.recovery_timeout,
+                parts=frozenset({"balancer"}),
+            )
         await api_server.enter_balancer(ctx, new.name)
 
 
