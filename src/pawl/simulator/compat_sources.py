@@ -35,7 +35,8 @@ class EmptyScanSource:
         self._release = release
 
     async def read(self, take: FactSink) -> None:
-        take((RunningVersion(minor=str(Version.parse(self._release).minor_line)),))
+        if self._release:
+            take((RunningVersion(minor=str(Version.parse(self._release).minor_line)),))
 
 
 class FixedObjects:

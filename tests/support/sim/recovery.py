@@ -12,7 +12,9 @@ from support.sim.drill import NEW, OLD, Drill
 ROLL_BACK = f"rollback --to {OLD} --yes"
 MAX_COMMANDS = 8
 _RESULT = re.compile(r"^(?:pawl:|Versions after|.{0,12}\b(?:failed|paused):)", re.MULTILINE)
-_COMMAND = re.compile(r"`pawl ([^`]+)`|^ +pawl (.+)$", re.MULTILINE)
+_COMMAND = re.compile(
+    r"`pawl ([^`]+)`|^(?: +|continue with: )pawl (?!reverted )(.+)$", re.MULTILINE
+)
 
 
 async def small_drill(kubernetes: str = NEW, **shape: Any) -> Drill:
