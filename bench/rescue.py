@@ -5,8 +5,8 @@
     python bench/rescue.py --simulated     # 3 and 300 workers, in virtual time
 
 The lab requires root. `pawl rollback` alternates with a script that edits the image in each static
-pod manifest over SSH. The script takes no snapshot and no lock, and verifies nothing. pawl's
-finding about the unchecked objects is waived in advance. Both use the old image on the hosts.
+pod manifest over SSH. The script takes no snapshot and no lock, and verifies nothing. Both use
+the old image on the hosts.
 """
 
 from __future__ import annotations
@@ -38,7 +38,6 @@ from support.sim.drill import API, Drill
 from support.versions import PREBUILT
 
 OLD, NEW = PREBUILT
-WAIVE = ("check", "waive", "PAWL-B006", "objects*", "--reason=benchmark", "--expires=2999-01-01")
 REPAIR = ("rollback", "--to", OLD, "--only", "control-plane", "--yes")
 """pawl refuses to continue after the repair, because this selection excludes the newer nodes."""
 
@@ -73,7 +72,6 @@ def restore_new_version(cluster: Cluster) -> None:
 
 
 def compare(cluster: Cluster, pawl: Pawl, pairs: int) -> None:
-    pawl(*WAIVE)
     restore_new_version(cluster)
     ratios = []
     for _ in range(pairs):
@@ -87,7 +85,6 @@ def compare(cluster: Cluster, pawl: Pawl, pairs: int) -> None:
 async def simulate(workers: int) -> float:
     """Return the virtual seconds until the first API server is ready, in steps of two seconds."""
     drill = Drill(kubernetes=NEW, workers=workers, workloads=False)
-    await drill.pawl(" ".join(WAIVE))
     drill.crash(API, *CONTROL_PLANE)
     await drill.wait(120)
     start, ends = drill.world.now, list[float]()

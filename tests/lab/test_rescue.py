@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -82,10 +81,7 @@ def test_all_controller_managers_crash(reused_lab: LabMaker, tmp_path: Path) -> 
 def test_all_api_servers_crash_and_pawl_is_killed(reused_lab: LabMaker, tmp_path: Path) -> None:
     cluster, pawl = upgraded(reused_lab, tmp_path)
     with crashing(cluster, API, NEW, *CONTROL_PLANE), without_user_impact(cluster):
-        refused = pawl.ended(*ROLL_BACK)
-        assert "PAWL-B006" in refused.stderr, refused
-        (acceptance,) = re.findall(r"pawl check waive .*?(PAWL-B006 .*)", refused.stderr)
-        pawl("check", "waive", *shlex.split(acceptance))
+        assert "PAWL-B006" in pawl("rollback", "--to", OLD)
         pawl.digest = pawl.json("rollback", "--to", OLD)["digest"]
         pawl("approve", pawl.digest)
         run = PawlRun(pawl, "--no-probe")

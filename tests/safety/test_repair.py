@@ -50,13 +50,10 @@ async def test_killed_repair_without_the_api_has_a_snapshot_and_continues(line: 
     drill = await crashed(API, *CONTROL_PLANE)
     for name in (MANAGER, "kube-scheduler"):  # They exit without their API server.
         drill.crash(name, *CONTROL_PLANE)
-    assert await drill.pawl(ROLL_BACK) != 0
-    assert "PAWL-B006" in drill.out
-    assert drill.world.changes == []
     drill.world.on("after", "stop", f"cp-1/{API}", kill)
-    assert await drill.pawl(first_advice(drill.out)) == 0
     with pytest.raises(Crash):
         await drill.pawl(ROLL_BACK)
+    assert "PAWL-B006" in drill.out
     assert "snapshot" in [change.verb for change in drill.world.changes]
     assert await drill.pawl(line) == 0
     assert "recovered during the preceding repair" in drill.out
@@ -80,11 +77,12 @@ async def test_component_that_has_recovered_is_not_repaired() -> None:
     (digest,) = re.findall(r"pawl approve (\w+)", drill.out)
     recover = partial(drill.cluster.run_component, drill.world.hosts["cp-2"], API, NEW)
     drill.world.on("after", "stage", f"cp-2/{API} {OLD}", lambda _: recover())
-    drill.world.on("before", "stop", f"cp-2/{MANAGER}", kill)  # The ordinary rollback has begun.
     await drill.pawl(f"approve {digest}")
-    with pytest.raises(Crash):
-        await drill.pawl(f"run {digest}")
-    assert drill.versions(API) == [NEW] * 3
+    assert await drill.pawl(f"run {digest}") == exit_codes.REFUSED
+    assert f"Skipped, because {API} {NEW} works again on cp-2." in drill.out
+    assert first_advice(drill.out) == "status"
+    assert f"pawl rollback --to {OLD}" in drill.out.rpartition("To roll back regardless")[2]
+    assert runs_everywhere(drill, NEW)
 
 
 @virtual
@@ -231,8 +229,6 @@ async def test_completed_upgrade_is_repaired_from_another_workstation(hosts: int
     await drill.upgrade()
     drill.crash(API, *CONTROL_PLANE[:hosts])
     await drill.wait(120)
-    assert await drill.pawl("rollback --to 1.33 --yes", at="second") != 0
-    assert await drill.pawl(first_advice(drill.out), at="second") == 0
     assert await drill.pawl("rollback --to 1.33 --yes", at="second") == 0
     assert runs_everywhere(drill)
 

@@ -13,9 +13,11 @@ from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import GroupProgress, GroupRole, Machine, Replacement
 from pawl.core.model.plan import Target
+from pawl.core.model.run_state import RunState
 from pawl.core.model.upgrade_record import PreviousVersions, TemplateChange
 from pawl.core.planning import repair
 from pawl.core.planning.draft import Draft
+from pawl.core.planning.rollback.progress import next_command
 from pawl.core.rules.etcd_data import old_binary_blocker
 from pawl.core.rules.health import API_SERVER as API
 from pawl.core.rules.outages import describe_outage
@@ -59,6 +61,8 @@ LOCAL_API = edit(edits.host, "cp-2", api_server_urls={SCHEDULER: "https://127.0.
 STOPPED = edit(edits.api_server_down, "cp-2")
 FLOOR = edit(edits.api_server, "cp-2", min_compatibility_version="1.36")
 FAILS_CHECK = edit(edits.balancer, "cp-1", check="down")
+FLAPS = installed(API, restarts=2, since=TAKEN_AT - 30)
+LACKS_FILE = edit(edits.host, "cp-1", missing={"/etc/policy.yaml": API})
 API_BACK, ETCD_BACK = f"cp-1 {API} 1.36.1", "cp-1 etcd 3.6.13"
 
 
@@ -67,6 +71,9 @@ API_BACK, ETCD_BACK = f"cp-1 {API} 1.36.1", "cp-1 etcd 3.6.13"
     [
         (BACK, [], []),
         (BACK, [crash(API)], [API_BACK]),
+        (BACK, [crash(API), LACKS_FILE], []),
+        (BACK, [FLAPS, crash(API, 2)], [f"cp-2 {API} 1.36.1", API_BACK]),
+        (BACK, [installed(SCHEDULER, restarts=2, since=TAKEN_AT - 30)], []),
         (BACK, [crash(API), installed(API, selected_version="")], []),
         (BACK, [crash(API), installed(API, pod=True)], [API_BACK]),
         (BACK, [crash(API), installed("kubelet", state="down")], [API_BACK]),
@@ -199,6 +206,42 @@ def test_kubelet_is_reverted_without_a_drain_only_if_its_static_pods_need_it(
     repair.add_kubelet_repairs(draft, repair.find_kubelet_repairs(state, target))
     steps = ["repair/stage/kubelet/cp-1", "repair/kubelet/cp-1"]
     assert [step.id for step in draft.steps] == (steps if is_repaired else [])
+
+
+WORKER_CRASHES = [
+    edit(edits.node, "worker-1", ready=False),
+    edit(edits.installed, "worker-1", "kubelet", state="starting", restarts=2),
+]
+
+
+@pytest.mark.parametrize(
+    ("target", "changes", "hosts"),
+    [
+        (BACK, WORKER_CRASHES, ["worker-1"]),
+        (replace(BACK, nodes=("cp-2",)), WORKER_CRASHES, []),
+        (BACK, [*WORKER_CRASHES, edit(edits.host, "worker-1", group="workers")], []),
+        (BACK, [*WORKER_CRASHES, edit(edits.host, "worker-1", missing={"/a": "kubelet"})], []),
+        (BACK, REBOOTED, []),
+        (BACK, [*REBOOTED, crash(API, 1, 2, 3), edit(replace, nodes=())], ["cp-1"]),
+    ],
+)
+def test_kubelet_is_repaired_over_ssh_on_a_worker_or_without_the_api(
+    target: Target, changes: list[Edit], hosts: list[str]
+) -> None:
+    found = repair.find_repairs(edited(STATE, *changes), target)
+    assert [it.host for it in found if it.component == "kubelet"] == hosts
+
+
+@pytest.mark.parametrize(("broken", "position"), [((1,), 0), ((1, 2), 2)])
+def test_upgrade_announces_its_repair_and_takes_a_snapshot_once_etcd_has_quorum(
+    broken: tuple[int, ...], position: int
+) -> None:
+    state, target = crash("etcd", *broken)(STATE), Target(etcd="3.6.15")
+    state = crash(API, 1, 2, 3)(state) if len(broken) > 1 else state
+    draft, repairs = Draft(state, target, config(state), {}), repair.find_repairs(state, target)
+    repair.add_repairs(draft, repairs)
+    assert [i for i, step in enumerate(draft.steps) if "backup" in step.id] == [position]
+    assert "skips the checks of an upgrade" in repair.warnings(state, repairs)[0].remedy
 
 
 def test_host_without_a_node_does_not_prevent_the_repair_of_another_kubelet() -> None:
@@ -355,25 +398,25 @@ async def test_advice_names_a_rollback_that_would_repair_a_group(
     before = grouped(kubernetes="1.36.1", etcd_version="3.6.14")
     plan, state = build_plan(before, FORWARD), edited(in_groups().state(), *changes)
     command = " To repair it with the previous version:\n    pawl rollback"
-    assert repair.repair_advice(plan, "r", state) == (advice and f"{advice}{command} r --yes")
-    rollback = replace(plan, target=replace(BACK, etcd=""))
-    expected = advice and f"{advice}{command} --to 1.36.1 --yes"
-    assert repair.repair_advice(rollback, "r", state) == expected
-    assert repair.repair_advice(plan, "r", UNHEALTHY(before.state())) is None
-    assert repair.repair_advice(plan, "r", broken("control-plane", 1)(before.state())) is None
+    assert next_command(plan, RunState(run="r"), state) == (advice and f"{advice}{command} r --yes")
+    rollback = replace(plan, kind="rollback", target=replace(BACK, etcd=""))
+    found = next_command(rollback, RunState(run="r"), state) or ""
+    assert found.endswith(f"{command} --to 1.36.1 --yes") is repair.can_repair(state, BACK)
+    assert next_command(plan, RunState(run="r"), UNHEALTHY(before.state())) is None
+    assert next_command(plan, RunState(run="r"), broken("control-plane", 1)(before.state())) is None
     assert not repair.can_repair(broken("control-plane", 1)(before.state()), BACK)
 
 
 @virtual
 async def test_advice_needs_a_crash_loop_that_the_previous_version_would_end() -> None:
     plan = build_plan(SimCluster(kubernetes="1.36.1", etcd_version="3.6.14"), FORWARD)
-    assert "pawl rollback r" in str(repair.repair_advice(plan, "r", crash(API)(STATE)))
+    assert "pawl rollback r" in str(next_command(plan, RunState(run="r"), crash(API)(STATE)))
     outage = edited(STATE, NO_API, crash(API, 1, 2, 3))
-    assert "is in a crash loop" in str(repair.repair_advice(plan, "r", outage))
-    assert repair.repair_advice(plan, "r", edited(STATE, *REBOOTED, UNHEALTHY)) is None
-    assert repair.repair_advice(plan, "r", NO_API(STATE)) is None
-    assert repair.repair_advice(plan, "r", crash("etcd")(STATE)) is None
-    assert repair.repair_advice(plan, "r", UNHEALTHY(STATE)) is None
+    assert "is in a crash loop" in str(next_command(plan, RunState(run="r"), outage))
+    assert next_command(plan, RunState(run="r"), edited(STATE, *REBOOTED, UNHEALTHY)) is None
+    assert next_command(plan, RunState(run="r"), NO_API(STATE)) is None
+    assert next_command(plan, RunState(run="r"), crash("etcd")(STATE)) is None
+    assert next_command(plan, RunState(run="r"), UNHEALTHY(STATE)) is None
     assert repair.can_repair(edited(STATE, *REBOOTED), replace(BACK, only=("etcd",)))
     assert not repair.can_repair(crash(API)(STATE), replace(BACK, kubernetes=""))
 
@@ -396,7 +439,8 @@ async def test_deletion_without_the_api_needs_a_waiver_and_the_location_of_etcd(
     for unnamed in (STATE, replace(state, groups=without_identity)):
         assert "from group control-plane " in repair.repair_blockers(unnamed, plan)[-1].message
     assert (
-        repair.repair_advice(replace(plan, kind="rollback-repair", target=BACK), "r", state) is None
+        next_command(replace(plan, kind="rollback-repair", target=BACK), RunState(run="r"), state)
+        is None
     )
 
 

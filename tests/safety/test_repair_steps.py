@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import RepairComponent, RepairMachine
+from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts import edits, flags
 from pawl.core.model.facts.cluster import ClusterState, Node
@@ -39,6 +40,7 @@ from support.sim.step_context import (
 
 OLD = "1.36.0"
 RESTART = RepairComponent(host="cp-2", component=API, source=OLD, target=OLD)
+SKIPPED = f"Skipped, because {API} {OLD} works again on cp-2."
 
 
 def small(**options: Any) -> SimCluster:
@@ -78,7 +80,7 @@ async def test_unreachable_load_balancer_does_not_stop_a_repair() -> None:
     async with step_context(cluster) as ctx:
         perform_as(ctx, RESTART)
         cluster.world.balancer_up = False
-        assert await repair_component(RESTART, ctx) == f"{API} on cp-2 runs {OLD}."
+        assert await repair_component(RESTART, ctx) == SKIPPED
     assert starts(cluster) == []
 
 
@@ -577,3 +579,114 @@ async def test_kubelet_is_not_restarted_if_that_would_change_its_version() -> No
         show(ctx, edits.api_server_down(state, "cp-2"))
         with pytest.raises(StepFailed, match="did not become healthy either"):
             await repair_component(RESTART, ctx)
+
+
+NEW = "1.36.1"
+ROLL_BACK = RepairComponent(host="cp-2", component=API, source=NEW, target=OLD)
+KUBELET = replace(ROLL_BACK, component="kubelet")
+
+
+@asynccontextmanager
+async def repair_step(cluster: SimCluster, action: RepairComponent) -> AsyncIterator[Context]:
+    """Yield the context of a repair whose plan approves only the target version."""
+    async with step_context(cluster, Target(kubernetes="1.36.2")) as ctx:
+        name, version = action.component, action.target
+        row = Binaries(component=name, version=version, files=cluster.world.release(name, version))
+        ctx.plan = replace(ctx.plan, kind="rollback-repair", binaries=(row,))
+        perform_as(ctx, action)
+        yield ctx
+
+
+def crash(cluster: SimCluster, component: str, *versions: str) -> None:
+    cluster.world.crashing.update((f"{component}@cp-2", version) for version in versions)
+    cluster.world.crash_loop(cluster.world.hosts["cp-2"], component)
+
+
+@pytest.mark.parametrize("can_restore", [True, False])
+@virtual
+async def test_failed_repair_restores_the_version_and_its_emulation(can_restore: bool) -> None:
+    cluster = small(kubernetes=NEW)
+    host = cluster.world.hosts["cp-2"]
+    async with repair_step(cluster, ROLL_BACK) as ctx:
+        host.flags[API] = before = flags.with_emulation(host.flags[API], "1.35")
+        crash(cluster, API, OLD, NEW)
+        if not can_restore:
+            cluster.world.lost_images.add(("cp-2", API, NEW))
+        await ctx.sleep(15)
+        with pytest.raises(StepFailed, match="probably not the cause"):
+            await repair_component(ROLL_BACK, ctx)
+        assert (host.current[API], host.flags[API]) == (NEW, before)
+        cluster.world.crashing.clear()
+        cluster.world.lost_images.clear()
+        assert "Skipped" in await repair_component(ROLL_BACK, ctx)
+        assert host.units[API].version == NEW
+
+
+@virtual
+async def test_kubelet_that_could_not_start_again_is_not_restarted() -> None:
+    cluster = small(kubernetes=NEW, kubeadm=True)
+    async with repair_step(cluster, ROLL_BACK) as ctx:
+        cluster.world.hosts["cp-2"].missing["/var/lib/kubelet/config.yaml"] = "kubelet"
+        crash(cluster, API, OLD, NEW)
+        await ctx.sleep(15)
+        with pytest.raises(StepFailed, match=r"restart of the kubelet is unsafe.*config\.yaml"):
+            await repair_component(ROLL_BACK, ctx)
+    assert "cp-2/kubelet" not in starts(cluster)
+
+
+@pytest.mark.parametrize("is_last", [False, True])
+@virtual
+async def test_unstable_api_server_is_drained_and_the_last_one_is_kept(is_last: bool) -> None:
+    cluster = small(kubernetes=NEW)
+    world = cluster.world
+    async with repair_step(cluster, ROLL_BACK) as ctx:
+        unit = world.hosts["cp-2"].units[API]
+        unit.restarts, unit.since = 3, world.now
+        world.unready.update(["cp-1", "cp-3"] if is_last else [])
+        note = await repair_component(ROLL_BACK, ctx)
+    assert (note.startswith("Skipped"), unit.version) == (is_last, NEW if is_last else OLD)
+    assert (world.violations, world.balancer["cp-2"].admin) == ([], "ready")
+
+
+@virtual
+async def test_unstable_etcd_member_takes_its_api_server_out_of_service() -> None:
+    cluster = small(kubernetes=NEW, kubeadm=True, etcd_version="3.6.14")
+    action = RepairComponent(host="cp-2", component="etcd", source="3.6.14", target="3.6.13")
+    world, admin = cluster.world, []
+    async with repair_step(cluster, action) as ctx:
+        unit = world.hosts["cp-2"].units["etcd"]
+        unit.restarts, unit.since = 3, world.now
+        world.on(
+            "before", "stop", "cp-2/etcd", lambda _: admin.append(world.balancer["cp-2"].admin)
+        )
+        await repair_component(action, ctx)
+    assert admin[0] != "ready"
+    assert (unit.version, world.balancer["cp-2"].admin) == ("3.6.13", "ready")
+
+
+@pytest.mark.parametrize("release", [OLD, "1.35.0"])
+@pytest.mark.parametrize("has_etcd", [False, True])
+@virtual
+async def test_kubelet_is_repaired_without_the_api(release: str, has_etcd: bool) -> None:
+    cluster, action = small(kubernetes=NEW, kubeadm=True), replace(KUBELET, target=release)
+    world = cluster.world
+    async with repair_step(cluster, action) as ctx:
+        world.unready.update(("cp-1", "cp-2", "cp-3"))
+        crash(cluster, "kubelet", NEW)
+        if not has_etcd:
+            world.stop(world.hosts["cp-2"], "etcd")
+        await ctx.sleep(15)
+        assert await repair_component(action, ctx) == f"kubelet on cp-2 runs {release}."
+        assert world.runs("cp-2", "etcd") is has_etcd
+
+
+@virtual
+async def test_kubelet_is_kept_while_the_quorum_needs_the_member_that_it_would_restart() -> None:
+    cluster, action = small(kubernetes=NEW, kubeadm=True), replace(KUBELET, target="1.35.0")
+    async with repair_step(cluster, action) as ctx:
+        cluster.world.crash_loop(cluster.world.hosts["cp-3"], "etcd")
+        crash(cluster, "kubelet", NEW)
+        await ctx.sleep(15)
+        with pytest.raises(StepFailed, match="the quorum depends on it"):
+            await repair_component(action, ctx)
+    assert starts(cluster) == []

@@ -194,8 +194,11 @@ async def test_repair_is_not_refused_for_the_crashed_server_or_for_kube_proxy() 
     plan = await plan_without(crashed.url)
     assert plan is not None
     assert plan.is_repair
-    with pytest.raises(Refused, match="B006 the API server"):
-        await plan_without(healthy.url)
+    assert "PAWL-B006" not in [each.code for each in plan.findings]
+    plan = await plan_without(healthy.url)
+    assert plan is not None
+    (unread,) = (each for each in plan.findings if each.code == "PAWL-B006")
+    assert (healthy.url in unread.subject, unread.is_blocking) == (True, False)
 
 
 @pytest.mark.parametrize("was_upgraded", [False, True])

@@ -43,12 +43,11 @@ async def test_rebooted_control_plane_host_is_repaired_through_its_kubelet() -> 
 
 
 @virtual
-async def test_kubelets_are_named_as_the_cause_if_their_crash_stops_the_api() -> None:
+async def test_kubelets_whose_crash_stops_the_api_are_repaired_over_ssh() -> None:
     drill = await reboot_without_kubelet("cp-2", "cp-3")
-    assert await drill.pawl(ROLL_BACK) == exit_codes.REFUSED
-    assert "The kubelet is down on cp-2, cp-3" in drill.out
-    assert "--etcd" not in drill.out
-    assert drill.world.changes == []
+    assert await drill.pawl(ROLL_BACK) == 0
+    assert runs_everywhere(drill)
+    assert drill.world.violations == []
 
 
 @pytest.mark.full
@@ -176,9 +175,10 @@ async def test_both_plans_of_a_repair_start_from_the_crashing_version() -> None:
     drill.crash(API, *CONTROL_PLANE)
     await drill.wait(120)
     await drill.pawl("status")
-    assert f"{API} cp-1, cp-2, cp-3: not ready" in drill.out
+    assert f"{API} {NEW} is in a crash loop on cp-1, cp-2, cp-3" in drill.out
     await follow_advice(drill, ROLL_BACK, lambda: runs_everywhere(drill))
-    assert drill.out.count(f"Kubernetes {NEW} -> {OLD}") == 2
+    assert drill.out.count(f"Kubernetes {NEW} -> {OLD}") == 1
+    assert f"repair of {API} {NEW} -> {OLD} on cp-1, cp-2, cp-3" in drill.out
     report = " ".join(drill.out.rpartition("For details")[2].split())
     assert f"{API} on cp-3 recovered during the preceding repair" in report
 

@@ -1,4 +1,4 @@
-"""The new version breaks a component, and pawl's advice leads back to a healthy cluster.
+"""A version or another cause breaks a component, and pawl's advice leads back to a healthy cluster.
 
 docs/how-to/repair.md lists the states that need a manual repair, with their reasons. They are
 tested in tests/safety.
@@ -12,11 +12,13 @@ from typing import Any
 
 import pytest
 
+from pawl.cli import exit_codes
 from pawl.core.model.kube.facts import AdmissionWebhook
+from pawl.core.rules.diagnosis import diagnose
 from pawl.simulator.group import FAILED_PLAN
 from pawl.simulator.kubernetes.pods import Deployment
 from support.sampling import sampled
-from support.sim.drill import API, NEW, OLD, Drill
+from support.sim.drill import API, CONTROL_PLANE, NEW, OLD, Drill
 from support.sim.harness import virtual
 from support.sim.recovery import (
     ROLL_BACK,
@@ -79,6 +81,8 @@ def inject(drill: Drill, component: str, count: int, fault: str) -> None:
         unit = drill.world.hosts[name].units[component]
         if fault == "crash":
             drill.crash(component, name)
+        elif fault == "flap":
+            drill.flap(component, name)
         else:
             drill.world.never_ready.add((f"{component}@{name}", unit.version))
             drill.world.excused.add(name)
@@ -115,6 +119,197 @@ async def test_following_the_first_advice_repairs_the_cluster(case: str) -> None
     await follow_advice(drill, line, lambda: runs_everywhere(drill))
     has_deleted_all_nodes = (layout, name, count) == ("groups", "kubelet", "2")  # As advised.
     assert drill.world.pods.lowest["web"] > 0 or has_deleted_all_nodes
+
+
+IN_PLACE = ("kubeadm", "units")
+SCHEDULER = COMPONENTS["scheduler"]
+POLICY, PEER_KEY = "/etc/kubernetes/audit/policy.yaml", "/etc/kubernetes/pki/etcd/peer.key"
+CERTIFICATE = "/etc/kubernetes/pki/apiserver-etcd-client.crt"
+
+
+def first_cause(drill: Drill) -> tuple[str, str]:
+    cause = diagnose(drill.cluster.state())[0]
+    return cause.component, cause.version
+
+
+def changed_versions(drill: Drill) -> list[str]:
+    return [change.target for change in drill.world.changes if change.verb == "switch"]
+
+
+def selected(drill: Drill, component: str = API) -> list[str]:
+    return [h.current[component] for h in drill.world.hosts.values() if component in h.current]
+
+
+def break_both_versions(drill: Drill, *hosts: str) -> None:
+    """Make the API servers crash for a reason that pawl cannot find on their hosts."""
+    drill.crash(API, *hosts)
+    drill.world.crashing.update((f"{API}@{host}", OLD) for host in hosts)
+
+
+def fix_both_versions(drill: Drill, *hosts: str) -> None:
+    """End the fault, and restart the API server on these hosts. The others stay in a back-off."""
+    drill.world.crashing.clear()
+    for host in (drill.world.hosts[name] for name in hosts):
+        drill.world.retry(host, API, host.units[API].since)
+
+
+def cases_of(*dimensions: tuple[str, ...]) -> list[str]:
+    return ["-".join(case) for case in product(*dimensions)]
+
+
+@pytest.mark.parametrize(
+    "case", sampled(cases_of(IN_PLACE, ("file", "half", "certificate")), "kubeadm-certificate")
+)
+@virtual
+async def test_no_version_changes_for_a_cause_that_pawl_can_find(case: str) -> None:
+    layout, fault = case.split("-")
+    drill = await small_drill(**LAYOUTS[layout])
+    if fault == "certificate":
+        break_both_versions(drill, *CONTROL_PLANE)
+        for name in CONTROL_PLANE:
+            drill.world.hosts[name].certificates[CERTIFICATE] = drill.world.now - 3600
+    else:
+        drill.remove_file(POLICY, API, *CONTROL_PLANE)
+    await drill.wait(120)
+    if fault == "half":  # The server that works again has still crashed recently.
+        drill.restore_file(POLICY, "cp-1")
+        await drill.wait(20)
+    assert first_cause(drill) == (API, "is-not")
+    assert await drill.pawl(ROLL_BACK) == exit_codes.REFUSED
+    assert "check waive" not in drill.out
+    assert changed_versions(drill) == []
+
+
+@pytest.mark.parametrize(
+    "case", sampled(cases_of(IN_PLACE, ("restarted", "backoff")), "kubeadm-backoff")
+)
+@virtual
+async def test_repair_that_cannot_help_is_undone_and_does_not_continue(case: str) -> None:
+    layout, after_fix = case.split("-")
+    drill = await small_drill(**LAYOUTS[layout])
+    break_both_versions(drill, *CONTROL_PLANE)
+    await drill.wait(120)
+    assert first_cause(drill) == (API, "may-be")
+    assert await drill.pawl(ROLL_BACK) != 0
+    assert f"restored {API} {NEW} on cp-1" in " ".join(drill.out.split())
+    assert (selected(drill), first_advice(drill.out)) == ([NEW] * 3, "run")
+    fix_both_versions(drill, *(CONTROL_PLANE if after_fix == "restarted" else ()))
+    await drill.wait(20)
+    assert await drill.pawl("run") == exit_codes.REFUSED
+    assert runs_everywhere(drill, NEW)
+    assert first_advice(drill.out) == "status"
+
+
+@pytest.mark.parametrize(
+    "case", sampled(cases_of(IN_PLACE, ("1", "3", "only"), ("up", "down")), "kubeadm-3-up")
+)
+@virtual
+async def test_one_command_repairs_flapping_api_servers(case: str) -> None:
+    layout, count, moment = case.split("-")
+    shape = {"control_planes": 1, "etcd": 1} if count == "only" else {}
+    drill = await small_drill(**LAYOUTS[layout], **shape)
+    hosts = CONTROL_PLANE[: 3 if count == "3" else 1]
+    drill.flap(API, *hosts)
+    await drill.wait(100)
+    while drill.world.runs("cp-1", API) != (moment == "up"):
+        await drill.wait(1)
+    assert first_cause(drill)[0] == API
+    serving: list[list[str]] = []
+    drill.world.on("before", "stop", f"cp-1/{API}", lambda _: serving.append(drill.serves()))
+    await follow_advice(drill, ROLL_BACK, lambda: runs_everywhere(drill))
+    assert drill.log == [f"{ROLL_BACK} = 0"]
+    assert count != "only" or serving == [[]], "the last serving API server was stopped"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("count", [1, 2, 3])
+@pytest.mark.parametrize("layout", IN_PLACE)
+@virtual
+async def test_one_command_repairs_flapping_etcd_members(layout: str, count: int) -> None:
+    drill = await small_drill(etcd_version=NEW_ETCD, **LAYOUTS[layout])
+    inject(drill, "etcd", count, "flap")
+    await drill.wait(115)
+    assert first_cause(drill)[0] == "etcd"
+    line = "rollback --etcd 3.6.13 --yes"
+    await follow_advice(drill, line, lambda: drill.versions("etcd") == ["3.6.13"] * 3)
+    assert len(drill.log) == 1
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("layout", IN_PLACE)
+@virtual
+async def test_unrelated_fault_does_not_delay_the_repairs(layout: str) -> None:
+    drill = await small_drill(**LAYOUTS[layout])
+    member = list(drill.world.etcd.members)[-1]
+    drill.crash(SCHEDULER, *CONTROL_PLANE)
+    drill.crash("kubelet", "worker-1")
+    drill.remove_file(PEER_KEY, "etcd", member)
+    await drill.wait(120)
+    assert first_cause(drill) == ("etcd", "is-not")
+    began = drill.world.now
+    assert await drill.pawl(ROLL_BACK) == exit_codes.REFUSED
+    assert drill.versions(SCHEDULER)[:2] == [OLD, OLD]
+    assert drill.world.runs("worker-1", "kubelet")
+    assert await drill.pawl(f"{ROLL_BACK} --node worker-2") == 0
+    assert drill.world.now - began < 180
+    drill.restore_file(PEER_KEY, member)
+    await drill.wait(300)
+    await follow_advice(drill, ROLL_BACK, lambda: runs_everywhere(drill))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("other", ["unknown", "edited", "stopped", "copy"])
+@virtual
+async def test_one_odd_host_does_not_prevent_the_repair_of_the_others(other: str) -> None:
+    """cp-1 has a second fault, or someone has begun to fix it by hand."""
+    drill = await small_drill()
+    host = drill.world.hosts["cp-1"]
+    drill.crash(API, *CONTROL_PLANE)
+    if other == "unknown":
+        break_both_versions(drill, "cp-1")
+    elif other == "edited":
+        drill.cluster.run_component(host, API, OLD)
+    elif other == "stopped":
+        drill.world.stop(host, API)
+    else:
+        drill.copy_manifest(API, "cp-1", OLD)
+    await drill.wait(120)
+    assert (first_cause(drill) == (API, "is-not")) == (other == "copy")
+    await drill.pawl(ROLL_BACK)
+    if other == "unknown":
+        await drill.pawl(first_advice(drill.out.rpartition("regardless")[2]))
+    assert drill.versions(API)[1:] == [OLD, OLD]
+    if other == "unknown":
+        assert selected(drill)[0] == NEW
+        drill.world.crashing.discard((f"{API}@cp-1", OLD))
+    elif other == "copy":
+        drill.remove_manifest_copy(API, "cp-1")
+        await drill.wait(20)
+    await follow_advice(drill, ROLL_BACK, lambda: runs_everywhere(drill))
+
+
+DURING = cases_of(
+    IN_PLACE,
+    ("api-crash-3", "api-unready-2", "api-flap-3", "kubelet-crash-1"),
+    ("controllers", "drain"),
+)
+
+
+@pytest.mark.parametrize("case", sampled(DURING, "kubeadm-api-unready-2-drain"))
+@virtual
+async def test_fault_during_a_rollback_is_repaired_under_its_approval(case: str) -> None:
+    layout, name, fault, count, moment = case.split("-")
+    drill = await small_drill(**LAYOUTS[layout])
+
+    def is_due() -> bool:
+        if moment == "drain":
+            return any(node.unschedulable for node in drill.world.nodes.values())
+        return OLD in drill.versions(SCHEDULER)
+
+    drill.once(is_due, lambda: inject(drill, COMPONENTS[name], int(count), fault))
+    await follow_advice(drill, ROLL_BACK, lambda: runs_everywhere(drill))
+    assert len(drill.log) == 1
+    assert drill.world.pods.lowest["web"] > 0
 
 
 @pytest.mark.full

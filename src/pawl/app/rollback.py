@@ -12,7 +12,7 @@ from pawl.app.planning import own_plans
 from pawl.app.planning.observe import RETRY_DELAY_SECONDS
 from pawl.app.rollback_selection import select_rollback
 from pawl.app.rollbacks.history import History, read_history
-from pawl.app.rollbacks.planning import is_readable, plan_for_target
+from pawl.app.rollbacks.planning import failed_repairs, is_readable, plan_for_target
 from pawl.app.runs.execution import (
     StopListener,
     abort_upgrade_run,
@@ -22,17 +22,21 @@ from pawl.app.runs.execution import (
 from pawl.app.runs.progress import SILENT, Progress, RunResult
 from pawl.app.runs.selection import new_run_id
 from pawl.core.engine.run_journal import read_run_state
-from pawl.core.model.actions import InstallAddOn, UpgradeAddOns, UpgradeKubeProxy
+from pawl.core.model.actions import InstallAddOn, RepairComponent, UpgradeAddOns, UpgradeKubeProxy
 from pawl.core.model.actions.groups import GroupAction
-from pawl.core.model.errors import Refused
+from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.facts import stacked
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code
 from pawl.core.model.plan import Origin, Plan, Target
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.upgrade_record import Part
-from pawl.core.planning import overview
+from pawl.core.planning import overview, repair
 from pawl.core.planning.rollback.advice import latest_change
+from pawl.core.planning.rollback.progress import PAUSED_BY_FAULT
 from pawl.core.planning.rollback.records import records_of
 from pawl.core.planning.rollback.target import RollbackRequest, previous_versions
+from pawl.core.rules import health
 from pawl.core.rules.excluded_workers import workers_of
 
 AUTOMATIC_ROLLBACK_ACTOR = "policy.metric_checks.on_fail"
@@ -70,12 +74,12 @@ async def run_rollback(
         stop_listener=stop_listener,
         probe=probe,
     )
-    return await continue_after_repair(
+    return await continue_rollback(
         cluster, rollback_plan, result, progress=progress, stop_listener=stop_listener, probe=probe
     )
 
 
-async def continue_after_repair(
+async def continue_rollback(
     cluster: Cluster,
     plan: Plan,
     result: RunResult,
@@ -84,33 +88,30 @@ async def continue_after_repair(
     stop_listener: StopListener,
     probe: bool,
 ) -> RunResult:
-    """Plan and run the rest of a rollback whose repair is done, and return the last result. The
-    approval of the repair covers it, because the target is the same.
+    """Plan a rollback's target again, run what its approval covers, and return the last result.
+
+    The approval covers the rest of the rollback after a repair that has helped, and a repair after
+    a fault has stopped the rollback.
 
     Raises:
-        Refused: The rest of the rollback has a blocker.
+        Refused: The repair was unnecessary, or the rest of the rollback has a blocker.
     """
     origin, target = plan.origin, plan.target
-    if not (result.done and plan.is_repair) or (origin and origin.snapshot):
+    if origin is None:
+        if result.done and plan.is_repair:  # An upgrade has checks that the repair has skipped.
+            progress.on_message(f"The rest of the upgrade needs a new plan:\n    {target.command}")
         return result
-    if origin is None:  # An upgrade has checks that the repair has skipped.
-        progress.on_message(f"The rest of the upgrade needs a new plan:\n    {target.command}")
+    if origin.snapshot or result.ended is None or result.aborted:
         return result
-    request = RollbackRequest.for_target(target)
-    repeat = f"To continue the rollback:\n    {request.command} --yes"
-    progress.on_message(f"Planning the rest. If pawl stops now, run `{request.command} --yes`.")
-    history = await _history_after_repair(cluster, target, progress)
-    try:
-        if origin.run:
-            rest = await plan_for_target(cluster, history.state, target, origin, is_preview=False)
-        else:  # The record of the upgrade may have been unreadable until now.
-            rest = (await select_rollback(cluster, history, request, is_preview=False)).plan
-    except Refused as refused:
-        raise Refused([*refused.reasons, repeat], refused.blockers) from None
+    if plan.is_repair and result.done:
+        rest = await _plan_after_repair(cluster, plan, origin, progress)
+    elif plan.is_repair:
+        _offer_other_repairs(cluster, plan, result.run, progress)
+        return result
+    else:
+        rest = await _plan_after_fault(cluster, plan, origin, result, progress)
     if rest is None:
         return result
-    if rest.is_repair and [s.id for s in rest.steps] == [s.id for s in plan.steps]:
-        raise Refused([f"The same components are down again after their repair. {repeat}"])
     cluster.journal.save_plan(rest)
     progress.on_message(overview.text(rest))
     by = f"the approval of plan {plan.digest[:12]}"
@@ -125,22 +126,104 @@ async def continue_after_repair(
     )
 
 
-async def _history_after_repair(cluster: Cluster, target: Target, progress: Progress) -> History:
-    """Read the cluster once its unreachable workers are NotReady, or have had the time for that.
+def _repairs(plan: Plan) -> list[RepairComponent]:
+    return [step.action for step in plan.steps if isinstance(step.action, RepairComponent)]
 
-    A worker that failed during the outage is still Ready, and a rollback skips only NotReady ones.
-    """
-    deadline, reported = cluster.clock.now() + NOT_READY_SECONDS, list[str]()
+
+async def _plan_again(
+    cluster: Cluster, history: History, target: Target, origin: Origin
+) -> Plan | None:
+    if origin.run:
+        return await plan_for_target(cluster, history.state, target, origin, is_preview=False)
+    # The record of the upgrade may have been unreadable until now.
+    request = RollbackRequest.for_target(target)
+    return (await select_rollback(cluster, history, request, is_preview=False)).plan
+
+
+async def _plan_after_repair(
+    cluster: Cluster, plan: Plan, origin: Origin, progress: Progress
+) -> Plan | None:
+    """Return the rest of a rollback, or None if nothing is left. See `continue_rollback`."""
+    command = f"{RollbackRequest.for_target(plan.target).command} --yes"
+    progress.on_message(f"Planning the rest. If pawl stops now, run `{command}`.")
+    history = await _history_after_repair(cluster, plan, progress)
+    if unneeded := repair.recovered(_repairs(plan), history.state):
+        name, version = unneeded[0].component, unneeded[0].source
+        reason = (
+            f"{name} {version} works again on {abbreviate([it.host for it in unneeded])}, so the "
+            "version is probably not the cause, and the rollback has stopped."
+        )
+        keep = f"To keep {version}, only check the cluster:\n    pawl status"
+        if any(it.runs(history.state) == it.target != it.source for it in _repairs(plan)):
+            upgrade = f"pawl upgrade {'--etcd' if name == 'etcd' else '--to'} {version}"
+            keep = f"To return to {version} everywhere, once it is stable:\n    {upgrade}"
+        raise Refused([reason, keep, f"To roll back regardless:\n    {command}"])
+    repeat = f"Once this is fixed, continue the rollback:\n    {command}"
+    try:
+        rest = await _plan_again(cluster, history, plan.target, origin)
+    except Refused as refused:
+        raise Refused([*refused.reasons, repeat], refused.blockers) from None
+    if rest and rest.is_repair and [s.id for s in rest.steps] == [s.id for s in plan.steps]:
+        raise Refused([f"The same components are down again after their repair. {repeat}"])
+    return rest
+
+
+async def _plan_after_fault(
+    cluster: Cluster, plan: Plan, origin: Origin, result: RunResult, progress: Progress
+) -> Plan | None:
+    """Return the repair with which a failed or paused rollback can continue, if there is one."""
+    view = read_run_state(cluster.journal, result.run)
+    is_paused = view.outcome == "paused" and view.paused_by in PAUSED_BY_FAULT
+    if not (is_paused or (view.outcome == "failed" and not view.paused)):
+        return None
+    try:
+        history = await read_history(cluster)
+        if not repair.can_repair(history.state, plan.target):
+            return None
+        rest = await _plan_again(cluster, history, plan.target, origin)
+    except PawlError as error:  # The result of the run remains the one to report.
+        progress.on_message(f"cannot start a repair: {error}")
+        return None
+    return rest if rest and rest.is_repair else None
+
+
+def _offer_other_repairs(cluster: Cluster, plan: Plan, run: str, progress: Progress) -> None:
+    """Print the command for the hosts that a failed repair has not reached."""
+    view, tried = read_run_state(cluster.journal, run), failed_repairs(cluster, plan.target)
+    pending = (s.action for s in plan.steps if not view.step(s.id).done)
+    hosts = sorted({it.host for it in pending if isinstance(it, RepairComponent)} - tried)
+    if tried and hosts:
+        command = RollbackRequest.for_target(plan.target).command
+        purpose = f"To try the repair on {abbreviate(hosts)} regardless"
+        progress.on_message(f"{purpose}:\n    {command} --yes")
+
+
+async def _history_after_repair(cluster: Cluster, plan: Plan, progress: Progress) -> History:
+    """Read the cluster once it has settled after a repair, or has had the time for that."""
+    deadline, reported = cluster.clock.now() + NOT_READY_SECONDS, None
     while True:
         history = await read_history(cluster)
-        names = [w.node for w in workers_of(history.state) if w.problem and not w.is_dead]
-        is_blocked = names and not is_readable(cluster, history.state, target)
-        if not is_blocked or cluster.clock.now() >= deadline:
+        reason = _unsettled_reason(cluster, plan, history.state)
+        if not reason or cluster.clock.now() >= deadline:
             return history
-        if names != reported:
-            progress.on_message(f"waiting: node {abbreviate(names)} is Ready, but SSH fails.")
-            reported = names
+        if reason != reported:
+            progress.on_message(f"waiting: {reason}")
+            reported = reason
         await cluster.clock.sleep(RETRY_DELAY_SECONDS)
+
+
+def _unsettled_reason(cluster: Cluster, plan: Plan, state: ClusterState) -> str | None:
+    """Return why a plan that is made now would be outdated within seconds, or None."""
+    for host in (it.host for it in _repairs(plan) if it.component == "kubelet"):
+        for name in (*stacked.static_pods_of(host, state), "kubelet"):
+            found = health.assess(state, host, name)
+            if not found.works and not repair.find_repairs(state, plan.target):
+                return f"{found}."
+    # A worker that failed during the outage is still Ready, and only NotReady ones are skipped.
+    names = [w.node for w in workers_of(state) if w.problem and not w.is_dead]
+    if names and not is_readable(cluster, state, plan.target):
+        return f"node {abbreviate(names)} is Ready, but SSH fails."
+    return None
 
 
 async def roll_back_if_checks_failed(

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from pawl.app import operator_commands
 from pawl.app.cluster import Cluster
-from pawl.app.rollback import continue_after_repair, roll_back_if_checks_failed
+from pawl.app.rollback import continue_rollback, roll_back_if_checks_failed
 from pawl.app.runs.execution import (
     StopListener,
     execute_plan,
@@ -133,7 +133,7 @@ async def _run(
         )
         # If another runner began the run and died, watching its Lease early speeds up the takeover.
         result = await (with_background_task(cluster.lease.watch, work) if view.run else work())
-        result = await continue_after_repair(
+        result = await continue_rollback(
             cluster, plan, result, progress=progress, stop_listener=stop_listener, probe=probe
         )
         return await roll_back_if_checks_failed(

@@ -47,7 +47,7 @@ from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.ports.journal import Journal
 from pawl.core.preflight.incident import incident_findings
 from pawl.core.release_data.rows import latest_patches_by_minor
-from pawl.core.rules import outages, versions
+from pawl.core.rules import health, versions
 from pawl.core.scheduling.step_durations import DurationHistory, history_of_runs
 from pawl.core.steps.backup import local_snapshot_tool
 
@@ -174,7 +174,7 @@ async def _plan_repair(
     cluster: Cluster, goal: Goal, state: ClusterState, report: ProgressCallback
 ) -> Plan | None:
     """Return the plan that moves failing components to the goal's patch release, if any."""
-    if not outages.has_outage(state):
+    if not health.problems(state):
         return None
     newest = latest_patches_by_minor(known_releases(release_data_for(cluster.config))[0])
     running = chain.from_iterable(versions.running(state).values())

@@ -10,12 +10,15 @@ from msgspec.structs import replace
 from pawl.app.cluster import Cluster
 from pawl.app.planning.restart_checks import with_restart_checks
 from pawl.app.planning.template_preview import require_publishable, with_version_files
+from pawl.app.reporting.report import recent_runs
 from pawl.app.rollbacks.history import journal_run
 from pawl.app.rollbacks.readiness import with_findings, with_readiness
 from pawl.app.rollbacks.restarts import with_forced_restarts
 from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
 from pawl.core.engine import plan_records
 from pawl.core.engine.checksums import with_rollback_checksums
+from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.actions.repair import FAILED_TOO
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import Refused, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Unread
@@ -81,7 +84,7 @@ async def plan_for_target(
     repair = partial(planner.plan_repair, state, target, cluster.config, origin, binaries=binaries)
     if restored is not None and outages.has_outage(state):
         plan = repair(restored=restored)  # The restore needs only the binaries.
-    elif restored is not None or (plan := repair()) is None:
+    elif restored is not None or (plan := repair(tried=failed_repairs(cluster, target))) is None:
         # This limit comes first, because the advice for an unreadable cluster would exceed it.
         minor = minor_of(target.kubernetes) if target.includes("control-plane") else None
         if minor and not state.has_api and (blocker := downgrade_blocker(state, minor)):
@@ -106,6 +109,17 @@ async def plan_for_target(
             plan = with_findings(cluster, plan, state, repair_blockers(state, plan))
         warnings = (*incident_findings(plan, state, cluster.config), *warnings)
     return replace(plan, findings=(*plan.findings, *warnings)).with_digest()
+
+
+def failed_repairs(cluster: Cluster, target: Target) -> set[str]:
+    """Return the hosts on which the target's versions have failed too, in the latest runs."""
+    hosts: set[str] = set()
+    for run, plan in recent_runs(cluster.journal):
+        if not plan.is_repair or plan.target.kubernetes != target.kubernetes:
+            break
+        view = read_run_state(cluster.journal, run)
+        hosts.update(s.action.host for s in plan.steps if FAILED_TOO in view.step(s.id).milestones)
+    return hosts
 
 
 def _skipped_workers(cluster: Cluster, state: ClusterState, target: Target) -> Exclusion:

@@ -25,12 +25,12 @@ from pawl.check.rollback.components import add_on_findings, new_settings
 from pawl.check.rollback.objects import ObjectCheck
 from pawl.check.rollback.versions import Downgrade
 from pawl.core.model import waivers
-from pawl.core.model.actions import CheckRollbackReadiness
+from pawl.core.model.actions import BackupEtcd, CheckRollbackReadiness, RepairComponent
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Code, Finding, Location, Subject, finding
+from pawl.core.model.findings import Code, Finding, Location, Severity, Subject, finding
 from pawl.core.model.plan import Plan, SkippedCheck, Step
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.model.version import Version
@@ -39,6 +39,7 @@ from pawl.core.ports.artifacts import ArtifactProgress, ProgressCallback, ignore
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.preflight.incident import incident_findings
 from pawl.core.report.runbook import OwnerLookup
+from pawl.core.rules import health
 from pawl.core.rules.removed import ComponentUpgrade
 
 REHEARSAL_SECONDS = 105.0
@@ -75,30 +76,41 @@ async def with_readiness(
         found.append(
             unread_source("release data", f"this pawl version ends at {downgrade.data.newest}")
         )
-    has_api = state.has_api
-    if not has_api:
-        found.append(_unchecked_objects(old, state))
-        skipped |= dict.fromkeys(("scan", "inventory"), "the API is down")
+    api_problem = _api_problem(plan, state)
+    from_api: list[Finding] = []
+    if api_problem:
+        skipped |= dict.fromkeys(("scan", "inventory"), api_problem)
     if "scan" not in skipped:
-        found += await check_objects(cluster.object_source(state, host), objects)
+        from_api += await check_objects(cluster.object_source(state, host), objects)
     if "hosts" not in skipped:
-        found += await _check_settings(cluster, state, readings, downgrade, old)
+        found += await _check_settings(cluster, plan, state, readings, downgrade)
     if "inventory" not in skipped:
         try:
             facts = await cluster.inventory_source(None, AuditLogs(), clients=False).read()
         except PawlError as error:
-            found.append(unread_source("add-ons", str(error)))
+            from_api.append(unread_source("add-ons", str(error)))
         # The API servers that a repair replaces cannot report their metrics.
         down = [a.url for a in state.api_servers if plan.is_repair and a.url and not a.ready]
         unread = (each for each in facts.unread if not each.source.endswith(tuple(down)))
-        found += (unread_source(each.source, each.why) for each in unread)
+        from_api += (unread_source(each.source, each.why) for each in unread)
         addons = load_addon_table(config.findings.addons)
         found += add_on_findings(facts, addons, new, old, _reverted_add_ons(plan, state))
+    complete = [each for each in from_api if each.code != Code.READINESS_UNREAD]
+    if complete != from_api and await _has_lost_api_server(cluster, state):
+        api_problem, from_api = "an API server failed during the checks", complete
+    found += [*from_api, _unchecked_objects(plan, api_problem)] if api_problem else from_api
     accepted = load_if_exists(Path(config.findings.waivers)).by_code
     rehearsal, reason = RollbackRehearsal(cluster, plan, state, readings, objects), ""
     may_wait = not (is_preview or rehearsal.earlier_result() or cluster.sandbox_blocker())
-    if not has_api:
-        reason = "the API is down"
+    if plan.is_repair:
+        reason = "a repair does not wait for it"
+        # The approval of the repair accepts what is unknown, but not what is known to be harmful.
+        found = [
+            replace(f, severity=Severity.WARNING) if f.code == Code.READINESS_UNREAD else f
+            for f in found
+        ]
+    elif api_problem:
+        reason = api_problem
     elif plan.target.emulate:
         reason = "it precedes the old API server binary, which this plan does not start"
     elif may_wait and any(isinstance(s.action, CheckRollbackReadiness) for s in plan.steps):
@@ -154,27 +166,58 @@ async def check_again(
     return [*found, *rehearsed], reason
 
 
-def _unchecked_objects(old: Version, state: ClusterState) -> Finding:
-    snapshot = "begins with" if state.etcd_access else "has no access to etcd, so first take"
-    new = old.minor_line + 1
+def _api_problem(plan: Plan, state: ClusterState) -> str:
+    """Return why the objects are not checked, or "" if they are."""
+    if not state.has_api:
+        return "the API is down"
+    servers = (health.assess(state, a.host, health.API_SERVER) for a in state.api_servers)
+    is_flapping = any(each.status == "unstable" for each in servers)
+    return "the API is unstable" if plan.is_repair and is_flapping else ""
+
+
+async def _has_lost_api_server(cluster: Cluster, before: ClusterState) -> bool:
+    """Return whether an API server has failed or restarted since an observation."""
+    hosts = [server.host for server in before.api_servers if server.ready]
+    now, name = await cluster.observer.refresh(before, *hosts), health.API_SERVER
+    return any(
+        not health.works(now, host, name)
+        or now.installed(host, name).restarts != before.installed(host, name).restarts
+        for host in hosts
+    )
+
+
+def _unchecked_objects(plan: Plan, problem: str) -> Finding:
+    old = Version.parse(plan.target.kubernetes)
+    new, remedy = old.minor_line + 1, "Repeat the command, which then begins with a repair."
+    if plan.is_repair:
+        has_snapshot = any(isinstance(step.action, BackupEtcd) for step in plan.steps)
+        snapshot = "The repair begins with" if has_snapshot else "Before the repair, take"
+        remedy = f"Running this plan accepts the risk. {snapshot} an etcd snapshot."
     return finding(
         Code.READINESS_UNREAD,
         f"objects of Kubernetes {new}",
-        f"cannot be checked, because the API is down. Kubernetes {old} hides the objects and "
+        f"cannot be checked, because {problem}. Kubernetes {old} hides the objects and "
         f"fields that only {new} supports, and may fail if the cluster has ever run {new + 1}.",
-        f"Accept this risk, and repeat the command. The repair {snapshot} an etcd snapshot.",
+        remedy,
     )
 
 
 async def _check_settings(
     cluster: Cluster,
+    plan: Plan,
     state: ClusterState,
     readings: Sequence[HostConfigSnapshot],
     downgrade: Downgrade,
-    old: Version,
 ) -> list[Finding]:
-    """Compare the hosts' settings with the release data, and then test them with old binaries."""
-    api = await cluster.api_facts() if state.has_api else None
+    """Compare the hosts' settings with the release data, and then test them with old binaries.
+
+    A repair over SSH is checked only for what it starts, and tests the binaries on the hosts.
+    """
+    old = Version.parse(plan.target.kubernetes)
+    repairs = [s.action for s in plan.steps if isinstance(s.action, RepairComponent)]
+    started = {(it.host, it.component) for it in repairs}
+    readings = [r for r in readings if not repairs or any(it.host == r.use.host for it in repairs)]
+    api = await cluster.api_facts() if state.has_api and not repairs else None
     joining = [api.kubelet_config] if api and api.kubelet_config else []
 
     def report(host: str, name: str, problem: str, where: Location | str) -> Finding:
@@ -196,11 +239,12 @@ async def _check_settings(
         report(use.host, name, f"uses {setting}, which {name} {old} does not have.", where)
         for use in uses
         for name in names
+        if not repairs or (use.host, name) in started
         for setting, where in new_settings(
             ComponentUpgrade(use, name, downgrade.old, downgrade.data)
         )
     ]
-    if not found and "binaries" not in cluster.config.findings.skip:
+    if not (found or repairs) and "binaries" not in cluster.config.findings.skip:
         binaries = [(name, str(old)) for name in names if any(r.use.of(name) for r in readings)]
         _, _, rejected = await validate_flags_locally(
             cluster.flag_validator, readings, binaries, ""

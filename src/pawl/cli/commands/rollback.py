@@ -23,6 +23,7 @@ from pawl.cli.commands.report import print_summary
 from pawl.cli.goal import parse_rollback
 from pawl.cli.identity import current_operator
 from pawl.cli.options import OUTPUT, ConfigFile, ProgressFormat
+from pawl.cli.prompt import confirm, is_interactive
 from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
@@ -56,7 +57,8 @@ async def rollback(
     pawl compares every component with the target, so it also reverts an upgrade that kubeadm or
     Kubespray performed. The cluster keeps its data, and can return by one minor version. Without
     options, pawl previews the likely target and prints the command that runs it. With --yes, a
-    completed upgrade needs --to or a run ID. Repeating that command changes nothing more.
+    completed upgrade needs --to or a run ID. Repeating that command changes nothing more. If the
+    rollback begins with a repair, pawl offers to run it when you are at a terminal.
 
     The preview is saved as a plan that you can approve and run like any other plan. Pass -o json to
     print all of its steps. If a run is in progress, run `pawl runs pause` first.
@@ -131,6 +133,8 @@ async def rollback(
             print(encode(rollback_plan).decode().rstrip())
         if restore:
             _print_stderr(f"Afterward, restore the snapshot. To review the restore:\n    {command}")
+        if not (yes or restore) and output != "json" and rollback_plan.is_repair:
+            yes = is_interactive() and await confirm(_repair_question(rollback_plan))
         if not yes:
             digest = rollback_plan.digest[:12]
             is_urgent = any(f.code == Code.DRAINS_MAY_FAIL for f in rollback_plan.findings)
@@ -157,6 +161,12 @@ async def rollback(
         if result.done and output != "json" and not restore:
             print_summary(report_on(session, result.run))
         return exit_code(result)
+
+
+def _repair_question(plan: Plan) -> str:
+    is_unchecked = any(f.code == Code.READINESS_UNREAD and not f.waived for f in plan.findings)
+    risk = f" despite the incomplete checks ({Code.READINESS_UNREAD})" if is_unchecked else ""
+    return f"Repair {plan.cluster}{risk}, and then roll back the rest, which may drain nodes?"
 
 
 def _print_preview(plan: Plan, state: ClusterState) -> None:

@@ -268,6 +268,7 @@ def _print_problems(problems: list[Problem]) -> int:
 async def _confirm_plan(plan: Plan, changes: str) -> bool:
     """Return whether the operator confirms the plan. If not, print how to run it later."""
     verb = "Upgrade" if plan.target.kubernetes or plan.target.etcd else "Maintain"
+    verb = "Repair" if plan.is_repair else verb
     if not is_interactive():
         print("Cannot prompt for confirmation without a terminal; pass --yes.", file=sys.stderr)
     elif await confirm(f"{verb} the cluster {plan.cluster}?"):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pawl.core.model.actions import NodeAction, UpgradeNode
+from pawl.core.model.actions import NodeAction, RepairComponent, UpgradeNode
 from pawl.core.model.actions.action import Action, ComponentAction, is_unread
 from pawl.core.model.facts import machines, markers
 from pawl.core.model.facts.cluster import ClusterState
@@ -52,6 +52,8 @@ def _stopped_components(action: ComponentAction | NodeAction, state: ClusterStat
     names = {install.component for install in action.installs(state)} | {
         *action.maintenance.components
     }
+    if isinstance(action, RepairComponent):
+        names.clear()  # Its component was already down.
     names.update(action.restarts if isinstance(action, UpgradeNode) else ())
     return [
         it.component

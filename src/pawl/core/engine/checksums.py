@@ -244,7 +244,7 @@ def _current_releases(
     All etcd members are included if the plan takes a snapshot,
     because any member may verify it.
     """
-    if plan.is_repair:  # Only the ordinary step for a kubelet stages the version that failed.
+    if plan.is_repair:  # Only a kubelet's package overwrites the version that failed.
         installs = [each for each in installs if each.component == "kubelet"]
     components = {(p.host, p.component) for p in installs} | _pods_stopped_with_kubelets(
         plan, state
@@ -261,7 +261,8 @@ def _current_releases(
         if isinstance(action, UpgradeControlPlaneNode):
             components |= {(action.host, c) for c in action.restarts}
     if any(isinstance(s.action, BackupEtcd) for s in plan.steps):
-        components |= {(m.host, "etcd") for m in state.members}
+        # The container of a crashing member cannot be hashed.
+        components |= {(m.host, "etcd") for m in state.members if m.healthy or not plan.is_repair}
     return _running_releases(state, components)
 
 

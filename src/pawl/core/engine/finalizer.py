@@ -17,8 +17,8 @@ from pawl.core.model.events import RollbackAdvice, RunEnded
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.redaction import redact_messages
 from pawl.core.model.run_state import RunState
-from pawl.core.planning.repair import repair_advice
 from pawl.core.planning.rollback.advice import published_template_notes
+from pawl.core.planning.rollback.progress import next_command
 
 
 class RunFinalizer:
@@ -49,8 +49,8 @@ class RunFinalizer:
                     self._plan, self._record.view(), self._cluster.state, ctx.ports.config
                 )
                 why = _with_notes(why, advice)
-                if repair := repair_advice(self._plan, ctx.run, ctx.state):
-                    why = f"{repair}\n{why}"  # Resuming cannot help, so this comes first.
+                if command := next_command(self._plan, self._record.view(), ctx.state):
+                    why = f"{command}\n{why}"  # Resuming cannot help, so this comes first.
         if outcome != "done" and not self._plan.is_rollback:
             if outcome in ("failed", "paused", "aborted"):
                 view = self._record.view()

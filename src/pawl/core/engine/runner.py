@@ -15,7 +15,7 @@ calling the function that is registered with `@performs` for the step's action.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
@@ -46,11 +46,12 @@ from pawl.core.engine.worker_skips import WorkerSkips
 from pawl.core.model import replay, run_state
 from pawl.core.model.actions import Preflight
 from pawl.core.model.conditions import Violated
-from pawl.core.model.errors import JournalLost, PawlError, Refused
+from pawl.core.model.errors import JournalLost, PawlError, Refused, Unreachable
 from pawl.core.model.events import RunEnded, RunStarted, StateObserved, StepDone, Waiting
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState
+from pawl.core.planning.rollback.progress import urgent_repair
 from pawl.core.ports.lock import LocalLock, LockRecord
 from pawl.core.rules.drift import same_cluster
 from pawl.core.rules.outages import is_api_down
@@ -189,7 +190,9 @@ class Runner:
                 await upgrade_records.note_served(self._ports, self._plan, state, self._fence.epoch)
             # If the API is down now, the last step of the rollback writes this record.
             if state.has_api and not initial_view.run:
-                await upgrade_records.record_rollback(self._ports, self._plan, state)
+                # An unstable API must not prevent its own repair.
+                with suppress(Unreachable) if self._plan.is_repair else nullcontext():
+                    await upgrade_records.record_rollback(self._ports, self._plan, state)
         except PawlError:
             await self._fence.release()
             raise
@@ -293,6 +296,9 @@ class Runner:
                 continue
             view = replay.mark_interrupted(self._journal.view(), self._active.steps)
             view = self._record_completed_steps(view, state)
+            is_restarting = any(s.action.on_control_plane for s in self._active.steps.values())
+            if not (is_restarting or steps.stop_reason()) and urgent_repair(self._plan, state):
+                self._active.failed = "The rollback has stopped, because a repair must come first."
             if not self._active.steps:
                 if self._active.failed:  # A failure takes precedence over a stop request.
                     return await ending.end("failed", self._active.failed)

@@ -49,11 +49,6 @@ def command(target: Target) -> str:
     return f"pawl rollback --to {target.kubernetes} --emulate"
 
 
-def advice(state: ClusterState, target: Target) -> str:
-    """Return the lines that recommend this stage to a rollback that is blocked, or ""."""
-    return f"{PURPOSE}:\n    {command(target)}\n" if is_available(state, target) else ""
-
-
 def plan_early_emulation(draft: Draft, release: Version) -> None:
     """Add the steps that revert the controllers and let each API server emulate `release`."""
     state, base, old = draft.state, f"control-plane/{release}", release.minor_line

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pawl.core.model.actions import (
-    RepairComponent,
     ReplaceMachine,
     StageImages,
     UpgradeAddOns,
@@ -47,13 +46,10 @@ def describe_path(plan: Plan, component: str, target: str) -> str:
 
 
 def _replaced_releases(plan: Plan, component: str) -> set[str]:
-    """Return the releases that a repair, or the rollback of the nodes, replaces."""
-    actions = [step.action for step in plan.steps]
-    repairs = [a for a in actions if isinstance(a, RepairComponent)]
-    found = {a.source for a in repairs if a.component == component}
-    if plan.is_rollback and component != "etcd":
-        found |= {a.source for a in actions if isinstance(a, UpgradeNode)}
-    return found
+    """Return the releases that the rollback of the nodes replaces."""
+    if not plan.is_rollback or component == "etcd":
+        return set()
+    return {s.action.source for s in plan.steps if isinstance(s.action, UpgradeNode)}
 
 
 def plan_images(plan: Plan) -> list[str]:

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -314,9 +314,11 @@ def plan_repair(
     *,
     binaries: tuple[Binaries, ...] = (),
     restored: restore.RestoredVersions | None = None,
+    tried: Collection[str] = (),
 ) -> Plan | None:
     """Return the plan that repairs the control plane with the target's versions, or None if they
-    repair nothing. With `restored`, it only stages binaries. See `plan_rollback` for the arguments.
+    repair nothing. With `restored`, it only stages binaries. `tried` has the hosts on which the
+    target has failed too. See `plan_rollback` for the other arguments.
     """
     listed = health.with_unlisted_members(state)
     draft = Draft(state=listed, target=target, config=config, releases={}, binaries=binaries)
@@ -326,9 +328,9 @@ def plan_repair(
         for action in (s.action for s in needed.steps if isinstance(s.action, StageBinaries)):
             repair.add_staging(draft, action)
     elif repairs := repair.find_repairs(state, target):
-        # A full disk must not delay the other hosts. The next plan reports it.
-        with_space = repair.find_repairs(state, target, repair.full_hosts(draft))
-        repair.add_repairs(draft, with_space or repairs)
+        # A host with another fault must not delay the others. The next plan reports it.
+        others = repair.find_repairs(state, target, {*repair.full_hosts(draft), *tried})
+        repair.add_repairs(draft, others or repairs)
     elif kubelets := repair.find_kubelet_repairs(state, target):
         repair.add_kubelet_repairs(draft, kubelets)
     else:

@@ -18,9 +18,12 @@ from pawl.core.model.actions import (
     CheckRollbackReadiness,
     Finalization,
     InstallAddOn,
+    RepairMachine,
+    ReplaceMachine,
     SetAddOnImages,
     Soak,
 )
+from pawl.core.model.actions.action import ComponentAction
 from pawl.core.model.durations import format_duration
 from pawl.core.model.facts import images
 from pawl.core.model.facts.add_ons import name_of
@@ -55,6 +58,8 @@ the first `SHOWN_SIMILAR_STEPS` of them."""
 def describe_target(plan: Plan) -> str:
     """Describe a plan's version changes, such as "Kubernetes 1.36.0 -> 1.37.0, etcd 3.5.33 ->
     3.6.14"."""
+    if repairs := _describe_repairs(plan):
+        return f"repair of {repairs}"
     t = plan.target
     parts = []
     if t.kubernetes:
@@ -91,6 +96,17 @@ def describe_target(plan: Plan) -> str:
     if t.allow_untested:
         parts.append("untested versions allowed")
     return ", ".join(parts) or "no changes requested"
+
+
+def _describe_repairs(plan: Plan) -> str:
+    """Describe the changes of a repair, such as "etcd 3.6.14 -> 3.6.13 on cp-1", or return ""."""
+    hosts: dict[str, list[str]] = {}
+    for it in (step.action for step in plan.steps if plan.is_repair):
+        if isinstance(it, ComponentAction) and it.source != it.target:
+            hosts.setdefault(f"{it.component} {it.source} -> {it.target}", []).append(it.location)
+        elif isinstance(it, RepairMachine | ReplaceMachine):
+            hosts.setdefault(f"group {it.group} with {it.target}", []).append(it.host)
+    return "; ".join(f"{change} on {abbreviate(names)}" for change, names in hosts.items())
 
 
 def api_downtime(plan: Plan) -> str:

@@ -1,4 +1,4 @@
-"""Plans the repair of the control plane components that are down.
+"""Plans the repair of the control plane components and kubelets that are down or unstable.
 
 Every other step needs a working control plane, so the repair is a plan of its own. The rest is
 planned afterward. A component that is down has no clients, so the limit of one outage at a time and
@@ -7,7 +7,7 @@ the version skew policy do not delay its repair.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -22,11 +22,10 @@ from pawl.core.model.actions import (
 from pawl.core.model.actions.action import Action
 from pawl.core.model.conditions import Holds
 from pawl.core.model.facts import flags, machines, stacked
-from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plan import Phase, Plan, Target
-from pawl.core.model.upgrade_record import PreviousVersions
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.planning import groups
 from pawl.core.planning.backups import back_up
@@ -37,8 +36,9 @@ from pawl.core.rules import health, outages, quorum, rollback_limits
 from pawl.core.rules.deletions import runs_no_etcd
 from pawl.core.rules.etcd_data import old_binary_blocker
 from pawl.core.rules.health import API_SERVER
+from pawl.core.rules.version_verdict import can_version_help
 
-_SNAPSHOT_REASON = "Takes a snapshot before the old version changes any object."
+_SNAPSHOT_REASON = "Takes a snapshot before the other version changes any object."
 
 
 def find_repairs(
@@ -46,16 +46,12 @@ def find_repairs(
 ) -> list[RepairComponent]:
     """Return the repairs in their order, or [] if the target changes no component that is down."""
     state = projected = health.with_unlisted_members(state)
-    # The first host gets its controllers before the second one gets its API server.
-    places = [(host, "etcd") for host in health.hosts_of(state, "etcd")]
-    places += [(a.host, name) for a in state.api_servers for name in health.COMPONENTS[1:]]
     repairs: list[RepairComponent] = []
     is_needed = False
-    for host, name in places:
-        it = state.installed(host, name)
-        if host in skipped_hosts or not (
-            it.stopped_by_pawl or health.assess(state, host, name).has_failed
-        ):
+    for host, name in _places(state):
+        it, found = state.installed(host, name), health.assess(state, host, name)
+        is_flapping = found.status == "unstable" and not found.is_reliable
+        if host in skipped_hosts or not (it.stopped_by_pawl or found.has_failed or is_flapping):
             continue
         has_ssh = any(h.name == host and h.reachable for h in state.hosts)
         can_start = it.selected_version and (not it.pod or outages.has_kubelet(state, host))
@@ -66,6 +62,8 @@ def find_repairs(
         version = _replacement(state, target, host, name) or source
         if is_consequence and name == API_SERVER:
             version = source  # Only its etcd is known to be broken.
+        elif not can_version_help(state, host, name):
+            version = source
         if version == source and not (is_consequence or it.stopped_by_pawl):
             continue
         is_needed |= not (is_consequence or it.stopped_by_pawl)
@@ -78,7 +76,34 @@ def find_repairs(
             )
         )
         projected = repairs[-1].after(projected)
-    return repairs if is_needed else []
+    kubelets = [it for it in _crashed_kubelets(state, target) if it.host not in skipped_hosts]
+    return [*(repairs if is_needed else ()), *kubelets]
+
+
+def _places(state: ClusterState) -> list[tuple[str, str]]:
+    """Return each control plane component with its host. Those that still work come last, because
+    the quorum or the API may depend on them until the others are repaired."""
+
+    def hosts(name: str) -> list[str]:
+        return sorted(health.hosts_of(state, name), key=lambda h: health.works(state, h, name))
+
+    # The first host gets its controllers before the second one gets its API server.
+    servers = [(host, name) for host in hosts(API_SERVER) for name in health.COMPONENTS[1:]]
+    return [*((host, "etcd") for host in hosts("etcd")), *servers]
+
+
+def recovered(actions: Iterable[Action], state: ClusterState) -> list[RepairComponent]:
+    """Return the completed repairs that were unnecessary, because the replaced version works again.
+
+    Only the first component counts, because the later ones may have failed as a consequence.
+    """
+    changes = [a for a in actions if isinstance(a, RepairComponent) and a.source != a.target]
+    return [
+        it
+        for it in changes
+        if it.component == changes[0].component
+        if state.installed(it.host, it.component).selected_version == it.source
+    ]
 
 
 def _replacement(state: ClusterState, target: Target, host: str, name: str) -> str | None:
@@ -106,28 +131,53 @@ def _replacement(state: ClusterState, target: Target, host: str, name: str) -> s
     return None if rollback_limits.downgrade_blocker(state, wanted.minor_line) else release
 
 
-def find_kubelet_repairs(state: ClusterState, target: Target) -> list[UpgradeNode]:
-    """Return the rollback of each crashing kubelet whose static pods are down, as after a reboot.
+def _can_revert_kubelet(state: ClusterState, target: Target, host: Host) -> bool:
+    """Return whether a rollback has an older kubelet for a host on which it keeps exiting."""
+    source = host.component("kubelet").selected_version
+    if not (target.previous and target.kubernetes and target.includes("nodes") and source):
+        return False
+    current, release = Version.parse(source), Version.parse(target.kubernetes)
+    is_older = release < current and current.minor_line <= release.minor_line + 1
+    node = state.node_on(host.name)
+    is_selected = target.selects_node(node, state) if node else target.selects_host(host, state)
+    if not (is_older and is_selected and host.reachable) or host.group:
+        return False
+    is_crashing = outages.kubelet_keeps_exiting(state, host.name)
+    return is_crashing and can_version_help(state, host.name, "kubelet")
 
-    Unlike the other repairs, it needs the API, because it updates the Node and waits for it.
-    """
-    if not (target.previous and target.kubernetes and target.includes("nodes")):
-        return []
-    release, repairs = Version.parse(target.kubernetes), []
-    for host in health.hosts_of(state, API_SERVER):
-        node, source = state.node_on(host), state.installed(host, "kubelet").selected_version
-        if not (node and source and target.selects_node(node, state)):
-            continue
-        current = Version.parse(source)
-        can_revert = release < current and current.minor_line <= release.minor_line + 1
-        if (
-            can_revert
-            and outages.has_crashed_kubelet(state, host)
-            and outages.lacks_kubelet(state, host)
-        ):
-            pods = stacked.static_pods_of(host, state)
+
+def _crashed_kubelets(state: ClusterState, target: Target) -> list[RepairComponent]:
+    """Return the repairs of the workers' kubelets or, while the API is down, of the kubelets whose
+    static pods cannot start."""
+    repairs = []
+    # A running etcd member may be needed for the quorum until the other members are back.
+    for host in sorted(state.hosts, key=lambda h: h.component("etcd").state == "up"):
+        if stacked.static_pods_of(host.name, state):
+            is_urgent = not state.has_api and outages.lacks_kubelet(state, host.name)
+        else:
+            is_urgent = outages.has_crashed_kubelet(state, host.name)
+        if is_urgent and _can_revert_kubelet(state, target, host):
+            source, release = host.component("kubelet").selected_version, target.kubernetes
             repairs.append(
-                UpgradeNode(node=node.name, source=source, target=str(release), restarts=pods)
+                RepairComponent(host=host.name, component="kubelet", source=source, target=release)
+            )
+    return repairs
+
+
+def find_kubelet_repairs(state: ClusterState, target: Target) -> list[UpgradeNode]:
+    """Return the rollback of each crashing kubelet whose static pods are down while the API works.
+
+    This is the ordinary step, which takes the other static pods out of service first.
+    """
+    repairs = []
+    for host in state.hosts:
+        node = state.node_on(host.name)
+        is_urgent = node and not node.ready and outages.lacks_kubelet(state, host.name)
+        if node and is_urgent and _can_revert_kubelet(state, target, host):
+            source = host.component("kubelet").selected_version
+            pods = stacked.static_pods_of(host.name, state)
+            repairs.append(
+                UpgradeNode(node=node.name, source=source, target=target.kubernetes, restarts=pods)
             )
     return repairs
 
@@ -270,12 +320,21 @@ def full_hosts(draft: Draft) -> set[str]:
 
 
 def add_repairs(draft: Draft, repairs: Sequence[RepairComponent]) -> None:
-    """Add the steps of the repairs, and a snapshot before the old version can change any object."""
-    needs_snapshot = lowers_served_version(draft.state, repairs)
+    """Add the steps of the repairs. A snapshot precedes an older minor version of the API server,
+    and the first change of an upgrade for which etcd has quorum."""
+    is_upgrade = not draft.target.previous
+    needs_snapshot = is_upgrade or lowers_served_version(draft.state, repairs)
     for action in repairs:
-        if needs_snapshot and action.component == API_SERVER:
+        is_due = quorum.has_quorum(draft.state) if is_upgrade else action.component == API_SERVER
+        if needs_snapshot and is_due:
             step = f"control-plane/{action.target}/backup"
-            back_up(draft, step, _SNAPSHOT_REASON, avoid=full_hosts(draft))
+            back_up(
+                draft,
+                step,
+                _SNAPSHOT_REASON,
+                avoid=full_hosts(draft),
+                phase=_phase(action.component),
+            )
             needs_snapshot = False
         host, name = action.host, action.component
         if action.source != action.target:
@@ -292,7 +351,8 @@ def add_staging(draft: Draft, action: StageBinaries) -> None:
 
 
 def _phase(component: str) -> Phase:
-    return "etcd" if component == "etcd" else "control-plane"
+    phases: dict[str, Phase] = {"etcd": "etcd", "kubelet": "nodes"}
+    return phases.get(component, "control-plane")
 
 
 def warnings(state: ClusterState, actions: Sequence[Action]) -> list[Finding]:
@@ -301,13 +361,18 @@ def warnings(state: ClusterState, actions: Sequence[Action]) -> list[Finding]:
     for it in actions:
         if not isinstance(it, RepairComponent | ReplaceMachine) or it.source == it.target:
             continue
-        message = f"is down with version {it.source}, and changes to {it.target}."
+        message = f"fails with version {it.source}, and changes to {it.target}."
         if lowers_served_version(state, [it]):
             message += " Newer nodes violate the version skew policy until they are rolled back."
         remedy = (
-            "This plan only repairs the control plane. A rollback then continues to its target "
+            "This plan is only a repair. If it helps, the rollback continues to its target "
             "without another approval, and may drain nodes."
         )
+        if Version.parse(it.target) > Version.parse(it.source):
+            remedy = (
+                "This plan is only a repair, and skips the checks of an upgrade. It takes a "
+                "snapshot only if etcd has quorum. The rest of the upgrade needs another plan."
+            )
         subject = Subject(
             it.component if isinstance(it, RepairComponent) else it.role, host=it.host
         )
@@ -349,27 +414,3 @@ def can_repair(state: ClusterState, target: Target) -> bool:
     is_newer = not known or max(known) > release
     control_plane = (group for group in state.groups if group.role == "control-plane")
     return is_newer and any(_repairable_machines(state, group, target) for group in control_plane)
-
-
-def repair_advice(plan: Plan, run: str, state: ClusterState) -> str | None:
-    """Name a crash loop that a rollback of this run would end, and the command for it."""
-    cause = outages.describe_crash_loop(state)
-    for it in state.controllers if not cause else ():
-        if not it.healthy and machines.group_of(state, it.host):
-            cause = f"{it.component} on {it.host} is not healthy."
-    if state.groups and not cause and outages.is_api_down(state):
-        cause = "All API servers are down."  # Their mirror pods cannot be read.
-    if not cause or plan.replaces_without_api:  # The failed step has better advice.
-        return None
-    target = plan.target
-    command = f"pawl rollback {run}"
-    if target.previous:
-        versions = Target(kubernetes=target.kubernetes, etcd=target.etcd)
-        command = f"pawl rollback {versions.options}"
-    else:
-        old = plan.source.releases
-        kubernetes, etcd = old.get("kubernetes", ""), old.get("etcd", "")
-        target = Target(kubernetes=kubernetes, etcd=etcd, previous=PreviousVersions())
-    if not can_repair(state, target):
-        return None
-    return f"{cause} To repair it with the previous version:\n    {command} --yes"

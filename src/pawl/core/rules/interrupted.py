@@ -160,8 +160,17 @@ def unexplained(state: ClusterState, target: Target) -> tuple[Unread, ...]:
 
 def explained(unread: Unread, state: ClusterState, target: Target) -> bool:
     """Return whether a data source could not be read only because an unfinished upgrade step
-    stopped it."""
-    hosts = unfinished_hosts(state, target)
+    stopped it, or belongs to a host that a rollback of some nodes does not change."""
+    hosts = unfinished_hosts(state, target) + hosts_out_of_scope(state, target)
     hosts += [n.host or n.name for n in state.nodes if is_node_interrupted(n, state)]
     hosts += [n.name for n in state.nodes if is_node_interrupted(n, state)]
     return any(is_about_host(unread, h) for h in hosts)
+
+
+def hosts_out_of_scope(state: ClusterState, target: Target) -> list[str]:
+    """Return the control plane and etcd hosts, if a rollback changes only workers."""
+    parts = ("etcd", "control-plane", "controllers")
+    if not (target.previous and target.selection) or any(map(target.includes, parts)):
+        return []
+    hosts = [host for host in state.hosts if {"etcd", "control-plane"} & set(host.roles)]
+    return [] if any(target.selects_host(h, state) for h in hosts) else [h.name for h in hosts]

@@ -9,7 +9,8 @@ from pawl.core.rules import health, quorum, skew
 from pawl.core.rules.health import API_SERVER, COMPONENTS
 
 
-def _kubelet_keeps_exiting(state: ClusterState, host: str) -> bool:
+def kubelet_keeps_exiting(state: ClusterState, host: str) -> bool:
+    """Return whether the host reports a crash loop of its kubelet. This needs no API."""
     has_crashed = state.installed(host, "kubelet").restarts >= health.CRASHES
     return has_crashed and not health.is_stable(state, host, "kubelet")
 
@@ -17,7 +18,7 @@ def _kubelet_keeps_exiting(state: ClusterState, host: str) -> bool:
 def has_crashed_kubelet(state: ClusterState, host: str) -> bool:
     """Return whether a node is NotReady, and its kubelet keeps exiting. It then stops no pod."""
     node = state.node_on(host)
-    return node is not None and not node.ready and _kubelet_keeps_exiting(state, host)
+    return node is not None and not node.ready and kubelet_keeps_exiting(state, host)
 
 
 def has_kubelet(state: ClusterState, host: str) -> bool:
@@ -25,7 +26,7 @@ def has_kubelet(state: ClusterState, host: str) -> bool:
 
     systemd restarts kubeadm's kubelet forever, so a crashing one is "starting" and never "failed".
     """
-    return state.installed(host, "kubelet").up and not _kubelet_keeps_exiting(state, host)
+    return state.installed(host, "kubelet").up and not kubelet_keeps_exiting(state, host)
 
 
 def lacks_kubelet(state: ClusterState, host: str) -> bool:

@@ -208,6 +208,11 @@ async def leave_balancer(ctx: Context, host: str) -> None:
         return serving_blocker(host, await ctx.observe(parts=SERVING))
 
     await wait_in_service(ctx, host, blocker, ctx.policy.recovery_timeout)
+    await drain(ctx, host)
+
+
+async def drain(ctx: Context, host: str) -> None:
+    """Drain an API server as `leave_balancer` does, but do not wait for the other servers."""
     state = ctx.state
     balancer = ctx.ports.balancer
     if balancer is None:

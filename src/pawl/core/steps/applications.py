@@ -13,7 +13,6 @@ from pawl.core.model.events import RegressionsFound
 from pawl.core.model.outages import Regression
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.run_state import APPLICATION_HEALTH
-from pawl.core.planning import early_emulation
 
 POLL_SECONDS = 1.0
 RECOVERY_SECONDS = 360.0
@@ -93,8 +92,6 @@ def pause_for(
     if len(regressions) > MAX_DESCRIBED:
         lines.append(f"{len(regressions) - MAX_DESCRIBED} more are affected.")
     details = "".join(f"  - {line}\n" for line in lines)
-    if ctx.step.action.node:
-        details += early_emulation.advice(ctx.state, ctx.plan.target)
     accept = accept_command(ctx.run)
     if before_drain:
         why = (

@@ -35,7 +35,7 @@ from pawl.core.model.facts.cluster import ClusterState, Host, Installed
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.ports.hosts import HostRelease
 from pawl.core.ports.observer import StatePart
-from pawl.core.rules.health import CRASHES
+from pawl.core.rules.health import CRASHES, works
 from pawl.core.steps import binaries, staging, startup, startup_failure
 from pawl.core.steps.control_plane_checks import stop_conditions
 from pawl.core.steps.reachability import unreachable_reason, wait_for_host
@@ -218,7 +218,7 @@ class Upgrade:
         try:
             yield version
             if name == "kubelet":
-                await _wait_for_stable_kubelet(ctx, self._host, self._timeout)
+                await wait_for_stable_kubelet(ctx, self._host, self._timeout)
         except Temporary:
             raise
         except (StepFailed, Unreachable) as error:
@@ -299,7 +299,7 @@ def start_failure_check(before_start: Host, component: str) -> Condition:
     return check
 
 
-async def _wait_for_stable_kubelet(ctx: Context, host: Host, timeout: float) -> None:
+async def wait_for_stable_kubelet(ctx: Context, host: Host, timeout: float) -> None:
     """Wait until the kubelet has stayed up for several polls after a rollback. `host` is the host's
     state from before the kubelet was started.
 
@@ -383,8 +383,9 @@ async def stop(
     else:
         release = restart
     redundancy = stop_conditions(ctx, host, {component, *affected}, has_failed=has_failed)
-    # The repair of a kubelet can restart static pods that still serve.
-    is_down = has_failed or (ctx.plan.is_repair and component != "kubelet")
+    # A repair can also stop an unstable component, or restart static pods that still serve.
+    is_serving = any(works(ctx.state, host, name) for name in (component, *affected))
+    is_down = has_failed or (ctx.plan.is_repair and not is_serving)
     timed_by = host if redundancy and not is_down else ""
 
     async def check_and_stop() -> None:

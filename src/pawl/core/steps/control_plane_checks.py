@@ -65,6 +65,8 @@ async def are_crashing(ctx: Context, host: str, components: Collection[str]) -> 
 
 async def can_drain(ctx: Context, host: str) -> Verdict:
     """Check that the other API servers can take over this one's traffic."""
+    if isinstance(ctx.step.action, RepairComponent):
+        return await _is_dispensable(ctx, host, [API_SERVER])
     await ctx.observe(parts=SERVING)
     return _others_serve(ctx, host)
 

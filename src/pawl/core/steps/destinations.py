@@ -30,7 +30,6 @@ from pawl.core.model.kube.facts import Node, Pod
 from pawl.core.model.outages import Regression
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.run_state import IMAGE_TEST, PREDECESSOR
-from pawl.core.planning import early_emulation
 from pawl.core.planning.rollback.advice import control_plane_rollback
 
 MAX_IMAGE_TESTS = 10
@@ -170,7 +169,6 @@ async def admits_new_pods(ctx: Context, workloads: Collection[str]) -> Verdict:
             return Violated(
                 f"A rollout would take down pods of {pod.owner}, because webhook {hook.name} "
                 f"rejects new pods while its backend {hook.service} has no Ready pod.\n"
-                f"{early_emulation.advice(ctx.state, ctx.plan.target)}"
                 "To continue, restore the backend or set the webhook's failurePolicy to Ignore, "
                 "then run `pawl run`.",
                 "pause",

@@ -7,6 +7,7 @@ from collections.abc import Collection
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.findings import Finding
+from pawl.core.model.plan import Target
 from pawl.core.preflight.checks.boot import boot_blockers
 from pawl.core.preflight.checks.hosts import disk_blockers
 from pawl.core.preflight.checks.startup import restart_blockers
@@ -44,3 +45,12 @@ async def require_restartable(
             f"{' '.join(blockers)} This prevents a restart on {', '.join(names)}. After the fix, "
             "run `pawl run`."
         )
+
+
+async def kubelet_restart_blocker(ctx: Context, name: str) -> str | None:
+    """Return why a working kubelet would not start again. Unlike `require_restartable`, this also
+    applies to a rollback, because it protects a restart that the plan does not require."""
+    state = await ctx.observe(name, parts=frozenset({"startup"}))
+    host = await wait_for_host(ctx, name)
+    found = restart_blockers(host, state, Target(reboot="always"), ctx.ports.config)
+    return " ".join(each.sentence() for each in found) or None

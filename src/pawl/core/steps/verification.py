@@ -29,7 +29,8 @@ from pawl.core.model.version import Version
 from pawl.core.planning.omissions import describe_omissions
 from pawl.core.planning.planner import remaining_steps
 from pawl.core.planning.rollback.target import RollbackRequest
-from pawl.core.rules import health, invariants, skew
+from pawl.core.rules import health, interrupted, invariants, skew
+from pawl.core.rules.drift import is_about_host
 from pawl.core.rules.excluded_workers import Exclusion, workers_of
 from pawl.core.rules.pool_sizes import missing_machines_blocker, shrunken_pools
 from pawl.core.steps import binaries, cleanup, cordons, etcd_health
@@ -138,8 +139,9 @@ def _late_nodes_note(ctx: Context) -> str:
 async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | None:
     await ctx.observe_all()
     state = ctx.exclusion().apply(ctx.state)
-    if not state.complete:
-        details = describe_unread(state.unread)
+    ignored = interrupted.hosts_out_of_scope(state, ctx.plan.target)
+    if unread := [u for u in state.unread if not any(is_about_host(u, h) for h in ignored)]:
+        details = describe_unread(unread)
         raise Temporary(
             f"cannot verify the upgrade; some sources could not be read: {details}", 5.0
         )

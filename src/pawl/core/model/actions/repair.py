@@ -1,4 +1,4 @@
-"""The actions that repair a control plane component that is down."""
+"""The actions that repair a control plane component or a kubelet that is down."""
 
 from __future__ import annotations
 
@@ -8,8 +8,12 @@ from pawl.core.model.actions.controllers import UpgradeController
 from pawl.core.model.actions.etcd_member import UpgradeEtcdMember
 from pawl.core.model.actions.groups import GroupAction, ReplaceMachine
 from pawl.core.model.binaries import HostComponent
+from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.names import Name, OptionalVersion, VersionText
+
+FAILED_TOO = "failed-too"
+"""The milestone of a repair whose version has not become healthy either."""
 
 
 class RepairComponent(ComponentAction, frozen=True, kw_only=True, tag="repair-component"):
@@ -30,9 +34,16 @@ class RepairComponent(ComponentAction, frozen=True, kw_only=True, tag="repair-co
     emulate: OptionalVersion = ""
 
     def runs(self, state: ClusterState) -> str | None:
+        if self.component == "kubelet":
+            return state.installed(self.host, "kubelet").running_version or None
         return self._as_upgrade().runs(state)
 
     def after(self, state: ClusterState) -> ClusterState:
+        if self.component == "kubelet":
+            versions = {"selected_version": self.target, "running_version": self.target}
+            state = edits.installed(state, self.host, "kubelet", state="up", restarts=0, **versions)
+            node = state.node_on(self.host)
+            return edits.node(state, node.name, kubelet=self.target, ready=True) if node else state
         return self._as_upgrade().after(state)
 
     def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:

@@ -187,15 +187,11 @@ class StaticPods:
         directory = self._directory(component, version)
         checksums = hashing.format_checksums(release.files)
         if self._layout.is_pod(component):
-            await self._hosts.guarded(
-                host,
-                epoch,
-                "commit",
-                "",
-                directory,
-                stdin=checksums,
-                timeout=hashing.TIMEOUT_SECONDS,
-            )
+            if release.files:  # A failed repair restores an image that pawl has never staged.
+                seconds = hashing.TIMEOUT_SECONDS
+                await self._hosts.guarded(
+                    host, epoch, "commit", "", directory, stdin=checksums, timeout=seconds
+                )
             manifest = await self._manifest(host, component)
             changed = manifest.with_image(await self._image(host, manifest, version))
             await self._require_verified_image(host, changed)
