@@ -53,21 +53,18 @@ class EtcdReader:
             why = "user authentication is enabled (`etcdctl auth enable`)"
             return (), (Unread(source="etcd member list", why=why, cause="etcd-auth"),)
         unread = [u for a in results for u in a.unread]
-        votes = Counter(a.cluster_id for a in results if a.cluster_id)
-        cluster_id = max(votes, key=votes.__getitem__, default=0)
-        own = (a for a in results if a.cluster_id in (0, cluster_id))
+        cluster_id = _cluster_id(results)
+        own = [a for a in results if a.cluster_id in (0, cluster_id)]
         listing = next((a.listing for a in own if a.listing is not None), None)
         if listing is None and not any(a.status or a.versions or a.healthy for a in results):
             return (), (
                 *unread,
                 Unread(source="etcd member list", why=unread[0].why, cause="connection"),
             )
-        silent_peers = await self._silent_peers(
-            [a for a in results if a.cluster_id in (0, cluster_id)]
-        )
+        silent_peers = await self._silent_peers(own)
         if listing is None:
             why = "no endpoint served a linearizable read; etcd may have lost quorum"
-            found = tuple(_unlisted_member(result, silent_peers) for result in results)
+            found = tuple(_unlisted_member(a, silent_peers, cluster_id) for a in results)
             return (), (*unread, Unread(source="etcd member list", why=why, endpoints=found))
         alarms: dict[int, set[str]] = {}
         for response in results:
@@ -79,8 +76,8 @@ class EtcdReader:
         listed_hosts: set[str] = set()
         for entry in listing.members:
             host = host_by_member.get(entry.id)
-            endpoint_result = by_host.get(host.name) if host else None
-            if host is None or endpoint_result is None:
+            endpoint_result = by_host[host.name] if host else None
+            if host is None:
                 label = entry.name or hex_id(entry.id)
                 unread.append(
                     Unread(
@@ -193,7 +190,18 @@ class _EndpointResult:
         return self.status.header.cluster_id if self.status else 0
 
 
-def _unlisted_member(result: _EndpointResult, silent_peers: frozenset[str] | None) -> EtcdMember:
+def _cluster_id(results: Sequence[_EndpointResult]) -> int:
+    """Return the ID of the cluster that most endpoints belong to, or 0 if none reports one."""
+    votes = Counter(a.cluster_id for a in results if a.cluster_id)
+    # A cluster of one loses a tie, because the other endpoint may be the last of the real members.
+    alone = {a.cluster_id for a in results if a.listing and len(a.listing.members) == 1}
+    return max(votes, key=lambda each: (votes[each], each not in alone), default=0)
+
+
+def _unlisted_member(
+    result: _EndpointResult, silent_peers: frozenset[str] | None, cluster_id: int
+) -> EtcdMember:
+    is_foreign = result.cluster_id not in (0, cluster_id)
     return EtcdMember(
         name=result.host.name,
         host=result.host.name,
@@ -202,8 +210,8 @@ def _unlisted_member(result: _EndpointResult, silent_peers: frozenset[str] | Non
         cluster_id=hex_id(result.cluster_id) if result.cluster_id else "",
         version=parse_reported_version(result.status.version) if result.status else None,
         cluster_version=(result.versions.cluster or None) if result.versions else None,
-        healthy=result.healthy,
-        endpoint="closed" if result.is_closed else "",
+        healthy=result.healthy and not is_foreign,
+        endpoint="foreign" if is_foreign else "closed" if result.is_closed else "",
         # Without the member list, a connected peer could be any of the members that do not respond.
         is_connected=False if silent_peers == frozenset() and not result.status else None,
     )
@@ -238,7 +246,7 @@ def _member(
     is_foreign = identity not in ((0, 0), (entry.id, cluster_id))
     is_closed = endpoint_result is not None and endpoint_result.is_closed
     if not id_matches:
-        status = Status()
+        status, versions = Status(), Versions()
     return EtcdMember(
         name=entry.name,
         host=host.name if host else "",
@@ -247,11 +255,11 @@ def _member(
         cluster_id=hex_id(status.header.cluster_id) if id_matches else "",
         peer_urls=entry.peer_urls,
         version=parse_reported_version(status.version) if id_matches else None,
-        cluster_version=(versions.cluster or None) if id_matches else None,
+        cluster_version=versions.cluster or None,
         storage_version=(versions.storage or status.storage_version or "") if id_matches else None,
         downgrade_target=status.downgrade.target if status.downgrade.enabled else "",
         learner=entry.learner,
-        leader=id_matches and not is_foreign and status.leader == entry.id,
+        leader=not is_foreign and status.leader == entry.id,
         healthy=bool(endpoint_result and endpoint_result.healthy and id_matches and not is_foreign),
         endpoint="foreign" if is_foreign else "closed" if is_closed else "",
         term=status.term,
