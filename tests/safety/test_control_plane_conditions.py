@@ -282,3 +282,34 @@ async def test_repair_does_not_stop_a_server_that_only_the_workstation_cannot_re
         perform_as(ctx, RepairComponent(host=HOST, component=API, source="1.36.1", target="1.36.0"))
         show(ctx, edited(ctx.state, unready(2, version=None), *changes))
         assert await check(ctx, API) == expected
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [([], "holds"), ([UNREACHABLE], "unknown"), ([edit(replace, hosts=())], "unknown")],
+)
+@virtual
+async def test_last_api_server_may_stop_only_if_its_host_reports_that_it_is_still_starting(
+    changes: list[Edit], expected: str
+) -> None:
+    async with step_context(stacked(3)) as ctx:
+        starting = api(state="starting", since=ctx.state.taken_at)
+        show(ctx, edited(ctx.state, unready(1, 2, 3, version=None), starting, *changes))
+        assert await check(ctx, API, has_failed=True) == expected
+
+
+@pytest.mark.parametrize(
+    ("component", "change", "reason"),
+    [
+        ("etcd", unhealthy(3), "works again, and the quorum depends on it"),
+        (API, unready(1, 2, 3, version=None), "not confirmed to be down, and the API may depend"),
+    ],
+)
+@virtual
+async def test_refusal_names_what_depends_on_the_component(
+    component: str, change: Edit, reason: str
+) -> None:
+    async with step_context(stacked(3)) as ctx:
+        show(ctx, change(ctx.state))
+        (condition,) = checks.stop_conditions(ctx, HOST, [component], has_failed=True)
+        assert reason in repr(await condition())

@@ -76,3 +76,9 @@ def test_newer_or_foreign_crd_is_not_overwritten(
     live["metadata"]["annotations"] = annotations
     assert expected in (crds.skip_reason(live, new, "default/demo") or "")
     assert crds.skip_reason(crd("Widget", fields="a"), new, "default/demo") is None
+
+
+def test_crd_with_the_label_of_a_flux_kustomization_is_not_overwritten() -> None:
+    live, new = crd("Widget", fields="a"), crd("Widget", fields="a b")
+    live["metadata"]["labels"] = {"kustomize.toolkit.fluxcd.io/name": "crds"}
+    assert "Flux manages it" in str(crds.skip_reason(live, new, "default/demo"))

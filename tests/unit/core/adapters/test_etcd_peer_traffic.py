@@ -25,6 +25,7 @@ def metrics(heartbeats: int, sent: int, raft: int) -> str:
     ("heartbeats", "sent", "expected"),
     [
         pytest.param(240, 120, {"a", "b"}, id="healthy"),
+        pytest.param(210, 120, {"a", "b"}, id="a quarter of one peer's heartbeats is late"),
         pytest.param(120, 120, {"a"}, id="packets are dropped"),
         pytest.param(208, 120, {"a"}, id="dropped, with four heartbeats from a 3.5 leader"),
         pytest.param(120, 0, {"a"}, id="connection is closed"),

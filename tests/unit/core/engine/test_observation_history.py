@@ -49,3 +49,10 @@ def test_observation_without_etcd_is_ignored_for_etcd_conditions() -> None:
     history.note(1.0, ETCD, HEALTHY)
     history.note(2.0, frozenset({"api"}), UNHEALTHY)
     assert history.satisfied_since(etcd_stop_blocker, ETCD) == 1.0
+
+
+def test_history_keeps_six_seconds_of_the_fastest_polls() -> None:
+    history = ObservationHistory()
+    for poll in range(40):
+        history.note(poll / 4, ALL_PARTS, HEALTHY)
+    assert history.satisfied_since(etcd_stop_blocker, ETCD) == 10 - 6

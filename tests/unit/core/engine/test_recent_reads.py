@@ -42,3 +42,20 @@ async def test_unreachable_or_changing_host_is_always_read_again() -> None:
     for host in (replace(HOST, reachable=False), replace(HOST, installed=(stopping,))):
         reads.record(host, anyio.current_time(), has_startup=True)
         assert not reads.is_current(host)
+
+
+@virtual
+async def test_read_after_a_side_effect_is_reused_for_one_second_unless_a_later_one_fails() -> None:
+    reads = RecentReads()
+    await anyio.sleep(10)
+    with reads.suspended():
+        pass
+    reads.record(HOST, anyio.current_time(), has_startup=True)
+    await anyio.sleep(0.75)
+    assert reads.is_current(HOST, needs_startup=True)
+    assert not reads.is_current(None)
+    await anyio.sleep(0.25)
+    assert not reads.is_current(HOST)
+    for host in (HOST, replace(HOST, reachable=False)):
+        reads.record(host, anyio.current_time(), has_startup=True)
+    assert not reads.is_current(HOST)
