@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from msgspec import Struct
 from msgspec.structs import replace
 
-from pawl.app.planning.observe import observe_with_retry
+from pawl.app.planning.observe import RETRY_DELAY_SECONDS, observe_with_retry
 from pawl.app.reporting.report import recent_runs
 from pawl.core.engine import run_records, upgrade_records
 from pawl.core.engine.cluster_ports import ClusterPorts
@@ -41,16 +43,7 @@ async def read_history(cluster: ClusterPorts, requested_run: str = "") -> Histor
     """Observe the cluster, and merge its records with those in the journal. `requested_run` is
     included even if it is old or has changed nothing."""
     journal = cluster.journal
-    state = await observe_with_retry(cluster.observer, cluster.clock)
-    try:
-        stored = await upgrade_records.read(cluster.kube, state)
-    except Unreachable as error:
-        ready = abbreviate([server.host for server in state.api_servers if server.ready])
-        raise Unreachable(
-            f"Cannot read the records of earlier upgrades: {str(error).rstrip('.')}. Check that "
-            f"the load balancer sends traffic to a ready API server ({ready}), and repeat this "
-            "command."
-        ) from error
+    state, stored = await _observe_with_records(cluster)
     await run_records.close_if_superseded(cluster, state)
     plans = dict(recent_runs(journal))
     if requested_run in journal.runs():
@@ -77,6 +70,26 @@ async def read_history(cluster: ClusterPorts, requested_run: str = "") -> Histor
         stored=stored,
         unfinished=unfinished,
     )
+
+
+async def _observe_with_records(
+    cluster: ClusterPorts,
+) -> tuple[ClusterState, upgrade_records.Records]:
+    """Read the cluster and its records, and retry once, because the API may have just failed."""
+    state = await observe_with_retry(cluster.observer, cluster.clock)
+    with suppress(Unreachable):
+        return state, await upgrade_records.read(cluster.kube, state)
+    await cluster.clock.sleep(RETRY_DELAY_SECONDS)
+    state = await cluster.observer.observe(state)
+    try:
+        return state, await upgrade_records.read(cluster.kube, state)
+    except Unreachable as error:
+        ready = abbreviate([server.host for server in state.api_servers if server.ready])
+        raise Unreachable(
+            f"Cannot read the records of earlier upgrades: {str(error).rstrip('.')}. Check that "
+            f"the load balancer sends traffic to a ready API server ({ready}), and repeat this "
+            "command."
+        ) from error
 
 
 def _has_current_data(plan: Plan, view: RunState, state: ClusterState) -> bool:
