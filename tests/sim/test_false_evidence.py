@@ -223,6 +223,7 @@ async def test_false_evidence_does_no_harm(case: str) -> None:
     if (runs_everywhere(drill, target) and code in (DONE, FINDINGS)) or not world.changes:
         return
 
+    world.violations.clear()  # `follow_advice` checks the later ones.
     for host in list(world.hosts.values()):
         if not host.up and host.name in lost:
             world.boot(host.name)

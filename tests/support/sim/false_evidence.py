@@ -167,10 +167,9 @@ def _false_etcd(evidence: FalseEvidence, state: ClusterState) -> ClusterState:
             members.append(member)
         elif evidence.mode == "stale":
             old = evidence.old.member(member.host) or member
-            # etcd never answers a linearizable read with old data. For one member, the sweep
-            # assumes it anyway, because the peers contradict it. For all members, nothing could.
-            is_all = len(evidence.hosts) == len(state.members)
-            members.append(replace(old, healthy=member.healthy) if is_all else old)
+            # Only the status can be old. etcd guarantees that a linearizable read is current, and
+            # pawl's quorum rule depends on that.
+            members.append(replace(old, healthy=member.healthy))
         else:
             members.append(
                 EtcdMember(
