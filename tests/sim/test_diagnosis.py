@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Callable
+
+import pytest
+
 from pawl.core.rules.diagnosis import can_version_help, describe, diagnose
+from pawl.simulator.kubernetes.pods import Deployment
 from support.sim.drill import API, CONTROL_PLANE, Drill
 from support.sim.harness import virtual
 from support.sim.settings import NEW, OLD
 
 POLICY, PEER_KEY = "/etc/kubernetes/audit/policy.yaml", "/etc/kubernetes/pki/etcd/peer.key"
+ETCD_CLIENT = "/etc/kubernetes/pki/apiserver-etcd-client.crt"
 SCHEDULER = "kube-scheduler"
 
 
@@ -63,3 +70,99 @@ async def test_unrelated_faults_are_separate_causes_in_dependency_order() -> Non
         ("kubelet", ("worker-1",), "may-be"),
     ]
     assert diagnose(d.cluster.state())[0].consequences == (f"{API} on cp-3", f"{SCHEDULER} on cp-3")
+
+
+def missing_policy(d: Drill) -> str:
+    d.remove_file(POLICY, API, *CONTROL_PLANE)
+    return f"{API} {NEW} is in a crash loop on cp-1, cp-2, cp-3, because {POLICY} does not exist."
+
+
+def second_manifest(d: Drill) -> str:
+    d.copy_manifest(API, "cp-1", OLD)
+    d.crash(API, "cp-1")
+    return f"{API} {NEW} is in a crash loop on cp-1, because a second manifest defines it"
+
+
+def missing_peer_key(d: Drill) -> str:
+    d.remove_file(PEER_KEY, "etcd", "cp-3")
+    return f"is in a crash loop on cp-3, because {PEER_KEY} does not exist."
+
+
+def expired_certificate(d: Drill) -> str:
+    for name in CONTROL_PLANE:
+        d.world.hosts[name].certificates[ETCD_CLIENT] = d.world.now - 3600
+    d.crash(API, *CONTROL_PLANE)
+    return f"because the certificate in {ETCD_CLIENT} has expired."
+
+
+@pytest.mark.parametrize(
+    "fault", [missing_policy, second_manifest, missing_peer_key, expired_certificate]
+)
+@virtual
+async def test_every_command_begins_with_the_cause_in_15_lines(
+    fault: Callable[[Drill], str],
+) -> None:
+    d = Drill(workers=1)
+    await d.upgrade()
+    cause = fault(d)
+    await d.wait(100)
+    await d.pawl("status")
+    diagnosis = d.out.partition("\nDiagnosis\n")[2].partition("\netcd\n")[0]
+    outputs = [diagnosis]
+    for command in ("plan --to 1.35", "upgrade --to 1.35 --yes", f"rollback --to {OLD} --yes"):
+        assert await d.pawl(command) in (2, 3), d.out
+        outputs.append(d.out.partition("refused:\n")[2])
+    for output in outputs:
+        assert cause in output.splitlines()[0]
+        assert len(output.strip().splitlines()) <= 15
+        assert "The version is not the cause" in output
+        assert not any(text in output for text in ("waive", "etcd too", "--restore", "P004"))
+
+
+@virtual
+async def test_status_shows_the_restarts_of_flapping_servers_that_are_ready() -> None:
+    d = Drill(kubernetes=NEW, workers=1)
+    d.flap(API, *CONTROL_PLANE)
+    await d.wait(70)
+    await d.pawl("status")
+    assert d.serves() == ["1.34"] * 3
+    assert f"Diagnosis\n{API} {NEW} has crashed recently on cp-1, cp-2, cp-3." in d.out
+    assert "after 2 restarts" in d.out
+    assert "\n    pawl rollback\n" in d.out
+
+
+@virtual
+async def test_status_of_three_unrelated_faults_has_at_most_15_lines() -> None:
+    d = Drill(kubernetes=NEW)
+    d.crash(SCHEDULER, *CONTROL_PLANE)
+    d.crash("kubelet", "worker-1")
+    missing_peer_key(d)
+    await d.wait(100)
+    await d.pawl("status")
+    assert 0 < len(d.out.partition("\nDiagnosis\n")[2].partition("\n\n")[0].splitlines()) <= 15
+
+
+@virtual
+async def test_rollback_plan_names_an_unready_node_instead_of_its_workloads() -> None:
+    d = Drill()
+    await d.upgrade()
+    d.deploy(*(Deployment("shop", f"app-{n}", replicas=3) for n in range(3)))
+    await d.wait(60)
+    d.world.never_ready.add(("kubelet@worker-1", NEW))
+    d.world.stop(d.world.hosts["worker-1"], "kubelet")
+    d.world.start(d.world.hosts["worker-1"], "kubelet")
+    await d.wait(100)
+    await d.pawl(f"rollback --to {OLD} --node worker-1")
+    assert "PAWL-N001  node worker-1: is not Ready, so" in d.out
+    assert "PAWL-W117" not in d.out
+
+
+@virtual
+async def test_pause_about_a_terminating_pod_has_its_warning_event() -> None:
+    d = Drill(workers=2)
+    d.deploy(Deployment("shop", "web", replicas=2))
+    await d.wait(60)
+    d.world.pods.frozen |= {pod.name for pod in d.world.pods.pods.values()}
+    assert await d.pawl(f"upgrade --to {NEW} --yes") != 0
+    assert "is terminating" in d.out
+    assert re.search(r"Latest Warning event of pod \S+: FailedKillPod: the runtime", d.out)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import islice
 
 from msgspec import Struct
@@ -44,13 +44,16 @@ from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.ports.lock import check_free
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.rules import etcd
+from pawl.core.rules.diagnosis import diagnose
 from pawl.core.rules.excluded_workers import workers_of
 from pawl.core.rules.health import with_unlisted_members
 from pawl.core.rules.outages import has_outage
 from pawl.core.rules.rollback_limits import api_server_versions, downgrade_blocker
+from pawl.core.rules.root_causes import with_diagnosis
 from pawl.core.rules.versions import version_of
 
 LATEST = RollbackRequest()
+_ETCD_TOO = "To downgrade etcd too"
 
 
 class Alternative(Struct, frozen=True):
@@ -186,8 +189,18 @@ async def select_rollback(
             cluster, state, target, origin, report, is_preview=is_preview, warnings=warnings
         )
     except Refused as refused:
-        raise Refused([*refused.reasons, *map(str, alternatives)], refused.blockers) from None
+        explained = with_diagnosis(refused, state, manual_repair.instructions(state, target))
+        others = _after_refusal(alternatives, state)
+        raise Refused([*explained.reasons, *map(str, others)], refused.blockers) from None
     return replace(selection, plan=plan)
+
+
+def _after_refusal(alternatives: Sequence[Alternative], state: ClusterState) -> list[Alternative]:
+    """Return the alternatives that may avoid a refusal. A downgrade of etcd only adds steps, and no
+    change of the control plane helps while it is down for another reason than its version."""
+    has_other_cause = any(c.is_outage and c.version == "is-not" for c in diagnose(state))
+    found = [each for each in alternatives if each.purpose != _ETCD_TOO]
+    return [each for each in found if each.request.only == ("nodes",) or not has_other_cause]
 
 
 def _history_warnings(
@@ -220,7 +233,8 @@ def _require_reached(selection: RollbackSelection) -> None:
             f"{Code.NO_ROLLBACK} There is nothing to roll back, but the control plane is not "
             "healthy."
         )
-        raise Refused([reason, *manual_repair.instructions(state, target)])
+        refused = Refused([reason, *manual_repair.instructions(state, target)])
+        raise with_diagnosis(refused, state, ())
     if not (target.kubernetes and target.includes("nodes")):
         return
     unavailable = {worker.node for worker in workers_of(state) if worker.problem}
@@ -350,8 +364,9 @@ async def _alternatives(
     older = previous_etcd(reverted, state, may_downgrade=True)
     minors = [Version.parse(m.version).minor_line for m in state.members if m.version]
     keeps_etcd = is_whole and older and minors and not (target.etcd or request.etcd)
-    if keeps_etcd and not etcd.downgrade_blocker(max(minors), Version.parse(older)):
-        found.append(Alternative("To downgrade etcd too", replace(request, etcd=older)))
+    can_downgrade = keeps_etcd and all(member.healthy for member in state.members)
+    if can_downgrade and not etcd.downgrade_blocker(max(minors), Version.parse(older)):
+        found.append(Alternative(_ETCD_TOO, replace(request, etcd=older)))
     for run in dict.fromkeys(record.run for record in reverted):
         snapshots = await restorable_snapshots(cluster, run)
         for step in snapshots:

@@ -21,9 +21,8 @@ from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.model.similar_findings import merge_unread
 from pawl.core.planning.early_emulation import next_steps
-from pawl.core.rules import health, skew
+from pawl.core.rules import diagnosis, health, skew
 from pawl.core.rules.access_gaps import access_gaps
-from pawl.core.rules.outages import describe_outage
 from pawl.output.paragraph import Paragraph
 
 DAY = 86400.0
@@ -43,10 +42,16 @@ def render(
     )
     parts: list[RenderableType] = [Paragraph(line, "yellow") for line in run]
     parts += ["", title] if run else [title]
-    if found := [*problems(state, config.policy.limits)]:
-        parts += ["", Text("Problems", "bold")]
+    causes = diagnosis.diagnose(state)
+    if causes:
+        lines = "\n".join(diagnosis.describe(causes)).splitlines()
+        parts += ["", Text("Diagnosis", "bold"), *(Paragraph(line, "red") for line in lines)]
+    if found := [*problems(state, config.policy.limits, causes)]:
+        parts += ["", Text("Other problems" if causes else "Problems", "bold")]
         parts += [Paragraph(line, "red") for line in _grouped(found)]
-    summarized = _summarized_nodes(state, {subject for subject, _ in found})
+    subjects = {subject for subject, _ in found}
+    subjects |= {f"host {host}" for cause in causes for host in cause.hosts}
+    summarized = _summarized_nodes(state, subjects)
     parts += [part for t in _layers(state, summarized) if t.row_count for part in ("", t)]
     if gaps := [Paragraph(str(gap), "dim") for gap in access_gaps(state, config)]:
         parts += ["", *gaps]
@@ -62,25 +67,29 @@ def _grouped(found: Sequence[tuple[str, str]]) -> list[str]:
     return [f"{kind} {', '.join(each)}: {text}".lstrip() for (kind, text), each in names.items()]
 
 
-def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, str]]:
-    """Yield (object, description) for each problem: the cause of an outage, unreadable sources,
-    and then unhealthy objects."""
-    if outage := describe_outage(state):
-        yield "control plane", outage
-    for source, problem_text in merge_unread(state.unread):
+def problems(
+    state: ClusterState, limits: LimitConfig, causes: Sequence[diagnosis.Cause] = ()
+) -> Iterator[tuple[str, str]]:
+    """Yield (object, description) for each problem that is not part of the diagnosis `causes`:
+    unreadable sources, and then unhealthy objects."""
+    diagnosed = {(host, cause.component) for cause in causes for host in cause.hosts}
+    paths = {(host, cause.path) for cause in causes for host in cause.hosts}
+    has_outage = any(cause.is_outage for cause in causes)
+    for source, problem_text in merge_unread(diagnosis.unexplained_sources(state, causes)):
         yield source, f"could not be read: {problem_text}"
     for each in health.problems(state):
-        yield each.subject, each.evidence
+        if causes and each.status != "unknown" and not each.is_planned:
+            diagnosed.add((each.host, each.component))
+        elif (each.host, each.component) not in diagnosed and (state.has_api or not has_outage):
+            yield each.subject, each.evidence
     for m in state.members:
         label = f"etcd member {m.name or m.member_id}"
         if m.learner:
             yield label, "is a non-voting learner"
-        for alarm in m.alarms:
-            yield label, f"alarm {alarm}"
     for b in state.balancer:
-        if b.admin != "ready" or b.check != "up":
+        if b.admin != "ready" or (b.check != "up" and (b.host, health.API_SERVER) not in diagnosed):
             yield f"load balancer member {b.name}", f"admin state {b.admin}, check {b.check}"
-    for component in sorted({c.component for c in state.controllers}):
+    for component in () if has_outage else sorted({c.component for c in state.controllers}):
         if not any(c.leader for c in state.controllers if c.component == component):
             yield component, "no instance holds its lease"
     if early := skew.nodes_ahead_of_emulation(state):
@@ -89,14 +98,14 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
     else:
         yield from (("version skew", text) for text in skew.skew_violations(state, grouped=True))
     for n in state.nodes:
-        if not n.ready:
+        if not n.ready and (n.host, "kubelet") not in diagnosed:
             yield f"node {n.name}", "not Ready"
         for condition in n.conditions:
             yield f"node {n.name}", f"condition {condition}"
         if n.unschedulable:
             yield f"node {n.name}", f"cordoned by {n.cordoned_by or 'someone other than pawl'}"
     for h in state.hosts:
-        for installed in h.installed:
+        for installed in (it for it in h.installed if (h.name, it.component) not in diagnosed):
             if installed.component not in (*health.COMPONENTS, *CONTROLLERS):
                 found = health.assess(state, h.name, installed.component)
                 if installed.state == "failed" or found.is_crashing or found.status == "unstable":
@@ -111,10 +120,11 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
             if free < limits.disk_free_bytes:
                 yield f"host {h.name}", f"{format_bytes(free)} free on {disk}"
         for path, component in h.missing.items():
-            yield f"host {h.name}", f"{component} needs {path}, which does not exist"
-        for problem in h.startup_problems:
+            if (h.name, path) not in paths:
+                yield f"host {h.name}", f"{component} needs {path}, which does not exist"
+        for problem in (p for p in h.startup_problems if (h.name, p.path) not in paths):
             yield f"host {h.name}", f"{problem.component}, {problem.path}: {problem.detail}"
-        for certificate in h.certificates:
+        for certificate in (c for c in h.certificates if (h.name, c.where) not in paths):
             days = (certificate.not_after - state.taken_at) / DAY
             if certificate.needs_renewal(state.taken_at, limits.certificate_days):
                 yield (

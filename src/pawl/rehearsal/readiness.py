@@ -21,7 +21,7 @@ _REJECTED = (
 _BLOCKERS: dict[str, tuple[Code, str]] = {
     Code.COMPONENT_EXITS: (
         Code.OLD_VERSION_FAILS,
-        "Fix the other findings, and remove settings that need the new version.",
+        "Fix the other findings, and replace the settings that need the new version.",
     ),
     Code.OBJECTS_UNLISTABLE: (Code.ROLLBACK_LOSES_DATA, _BACK_UP),
     Code.PODS_REJECTED: _REJECTED,

@@ -36,7 +36,7 @@ from pawl.core.engine.checksums import collect_checksums
 from pawl.core.engine.run_records import close_if_superseded
 from pawl.core.model import pod_network
 from pawl.core.model.actions import BackupEtcd
-from pawl.core.model.errors import ArtifactError, PawlError, StepFailed, Unreachable
+from pawl.core.model.errors import ArtifactError, PawlError, Refused, StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import KEEP, Plan, SkippedCheck
 from pawl.core.model.replay import fold
@@ -48,6 +48,7 @@ from pawl.core.ports.journal import Journal
 from pawl.core.preflight.incident import incident_findings
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.rules import health, versions
+from pawl.core.rules.root_causes import with_diagnosis
 from pawl.core.scheduling.step_durations import DurationHistory, history_of_runs
 from pawl.core.steps.backup import local_snapshot_tool
 
@@ -106,7 +107,10 @@ async def plan_with_state(
         if new_plan is None:
             if goal.kubernetes and (not goal.only or "control-plane" in goal.only):
                 state = await with_charts(cluster, state, as_of)
-            new_plan = await _plan_upgrade(cluster, goal, state, without, report, as_of)
+            try:
+                new_plan = await _plan_upgrade(cluster, goal, state, without, report, as_of)
+            except Refused as refused:
+                raise with_diagnosis(refused, state) from None
     return new_plan.with_digest(), state
 
 

@@ -36,6 +36,7 @@ from pawl.core.planning.rollback.restore import RestoredVersions
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
 from pawl.core.preflight.incident import incident_findings
 from pawl.core.rules import interrupted, outages
+from pawl.core.rules.diagnosis import diagnose, unexplained_sources
 from pawl.core.rules.excluded_workers import Exclusion, exclude
 from pawl.core.rules.rollback_limits import downgrade_blocker
 
@@ -142,9 +143,9 @@ def is_readable(cluster: Cluster, state: ClusterState, target: Target) -> bool:
 def _require_readable(state: ClusterState, target: Target) -> None:
     """Raise `Refused` if anything is unreadable, other than what an interrupted run has stopped."""
     if unavailable := interrupted.unexplained(state, target):
-        reasons = [
-            f"{source} could not be read: {why}" for source, why in merge_unread(unavailable)
-        ]
+        causes = diagnose(state)
+        others = unexplained_sources(replace(state, unread=tuple(unavailable)), causes)
+        reasons = [f"{source} could not be read: {why}" for source, why in merge_unread(others)]
         remedies = [*manual_repair.instructions(state, target)] or [
             "pawl needs the full cluster state to plan a rollback. Restore the unavailable "
             "components first."

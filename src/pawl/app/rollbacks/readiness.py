@@ -40,7 +40,7 @@ from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.preflight.incident import incident_findings
 from pawl.core.report.runbook import OwnerLookup
 from pawl.core.rules import health
-from pawl.core.rules.removed import ComponentUpgrade
+from pawl.core.rules.removed import ComponentUpgrade, security_remedy
 
 REHEARSAL_SECONDS = 105.0
 """The duration of a rollback's rehearsal for a test cluster, on two cores."""
@@ -220,14 +220,17 @@ async def _check_settings(
     api = await cluster.api_facts() if state.has_api and not repairs else None
     joining = [api.kubelet_config] if api and api.kubelet_config else []
 
-    def report(host: str, name: str, problem: str, where: Location | str) -> Finding:
+    def report(
+        host: str, name: str, problem: str, where: Location | str, remedy: str | None
+    ) -> Finding:
         # pawl cannot read the settings of the template that replaces a machine.
         is_replaced = bool((facts := state.host(host)) and facts.group)
-        remedy = "Remove the setting and restart the component, one host at a time."
-        if is_replaced:
+        if remedy is None and is_replaced:
             remedy = "Check that the template for the old version does not have this setting."
-        elif any(use.host == host for use in joining):
+        elif remedy is None and any(use.host == host for use in joining):
             remedy = "Remove the setting from the ConfigMap, or new nodes will fail to join."
+        elif remedy is None:
+            remedy = "Remove the setting and restart the component, one host at a time."
         subject = Subject(name, host=host, part=f"{where} {problem}")
         return finding(
             Code.SETTING_NEEDS_NEW, subject, problem, remedy, warn=is_replaced, where=where
@@ -236,7 +239,13 @@ async def _check_settings(
     names, proxies = (*CONTROL_PLANE, *WORKER), api.proxies if api else ()
     uses = (*(reading.use for reading in readings), *(proxies or ()), *joining)
     found = [
-        report(use.host, name, f"uses {setting}, which {name} {old} does not have.", where)
+        report(
+            use.host,
+            name,
+            f"uses {setting}, which {name} {old} does not have.",
+            where,
+            security_remedy(setting),
+        )
         for use in uses
         for name in names
         if not repairs or (use.host, name) in started
@@ -249,8 +258,12 @@ async def _check_settings(
         _, _, rejected = await validate_flags_locally(
             cluster.flag_validator, readings, binaries, ""
         )
+        # The error can concern any setting, including one that must never be removed.
+        correct = "Correct the setting, so that both versions accept it, one host at a time."
         found += (
-            report(r.host, r.component, f"would not start with {old}: {r.complaint}", r.where)
+            report(
+                r.host, r.component, f"would not start with {old}: {r.complaint}", r.where, correct
+            )
             for r in rejected
         )
     if proxies is None:

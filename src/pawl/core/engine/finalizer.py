@@ -7,6 +7,7 @@ from pawl.core.decision.pending_hooks import pending_hook_notes
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.engine.executor import StepExecutor
 from pawl.core.engine.monitors import Monitors
+from pawl.core.engine.pod_events import latest_warnings
 from pawl.core.engine.recovery import Recovery
 from pawl.core.engine.run_journal import expired_approvals
 from pawl.core.engine.run_scope import RunScope
@@ -48,7 +49,9 @@ class RunFinalizer:
                 advice = dead_workers.dead_worker_advice(
                     self._plan, self._record.view(), self._cluster.state, ctx.ports.config
                 )
-                why = _with_notes(why, advice)
+                pods = ctx.drains.cache.pods.values()
+                events = await latest_warnings(ctx.ports.kube, pods, why)
+                why = _with_notes(why, *events, advice)
                 if command := next_command(self._plan, self._record.view(), ctx.state):
                     why = f"{command}\n{why}"  # Resuming cannot help, so this comes first.
         if outcome != "done" and not self._plan.is_rollback:

@@ -26,9 +26,9 @@ compared."""
 _SUBJECT = re.compile(r"(?:(.*?) )?(\S+)( \([^()]*\))?")
 """Splits the subject of a finding into its kind, name and location, such as "kubelet on",
 "worker-1" and " (worker-1:/x.env:2)"."""
-_SOURCE = re.compile(r"(?:(PAWL-\S+(?: \w+ of)?) )?(.+?)( \([^()]*\))?")
+_SOURCE = re.compile(r"(?:(.*?PAWL-\S+ ?(?: \w+ of)?) )?(.+?)( \([^()]*\))?")
 """Splits the subject of a finding about an unreadable data source into its kind, name and location.
-The kind consists of the finding code and the name of the check, such as "scan of"."""
+The kind consists of any severity, the code and the name of the check, such as "scan of"."""
 _PER_OBJECT = (Code.ROLLBACK_LOSES_DATA, Code.API_NEEDS_NEW, Code.FIELD_NEEDS_NEW)
 """The findings that are never merged, because the operator must review each object."""
 

@@ -93,7 +93,12 @@ from pawl.core.rules.deletions import planned_group, unfinished_replacements
 from pawl.core.rules.excluded_workers import exclude, workers_of
 from pawl.core.rules.pool_sizes import pool_sizes
 from pawl.core.rules.rollback_limits import api_server_versions
-from pawl.core.rules.root_causes import OUTAGES, root_causes, without_undecided_notes
+from pawl.core.rules.root_causes import (
+    OUTAGES,
+    fold_unready_nodes,
+    root_causes,
+    without_undecided_notes,
+)
 from pawl.core.rules.versions import running, version_of
 from pawl.core.scheduling.step_durations import DurationHistory
 
@@ -295,7 +300,9 @@ def plan_rollback(
         result,
         kind="rollback",
         origin=msgspec.structs.replace(origin, from_minor=str(from_minor)),
-        findings=with_downtime(caveats.warnings(draft, state, origin), result.downtime),
+        findings=with_downtime(
+            fold_unready_nodes(caveats.warnings(draft, state, origin), state), result.downtime
+        ),
         skipped_checks=tuple(
             SkippedCheck(name="drains", why=f"{u.source} could not be read: {u.why}")
             for u in (moves.unread if moves else ())

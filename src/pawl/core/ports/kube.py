@@ -217,6 +217,10 @@ class Kube(Protocol):
         the result of a dry run of their pod. Raises `StepFailed` or `Unreachable`."""
         ...
 
+    async def latest_warning(self, pod: Pod) -> str:
+        """Return the pod's latest Warning event as "reason: message", or "". It is untrusted."""
+        ...
+
     async def lease_holders(self) -> list[str]:
         """Return the holder identities of all Leases, except for the heartbeats of nodes."""
         ...

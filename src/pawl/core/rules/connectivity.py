@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import abbreviate
-from pawl.core.rules.outages import describe_outage
+from pawl.core.rules.outages import has_outage
 
 _CHECK_ROUTE = (
     "Check the route from this machine and the credentials. If a firewall blocks the port, set "
@@ -36,13 +36,10 @@ def connection_failure(blockers: Sequence[Finding], state: ClusterState) -> Find
     if any(c.state in ("down", "failed") for c in components):
         return None
     if "nodes" in errors and not any(a.version or a.checks for a in state.api_servers):
-        if outage := describe_outage(state):
-            return finding(
-                Code.STATE_UNREAD, Subject("Kubernetes API"), "could not be read.", outage
-            )
         why = errors["nodes"].why
+        remedy = "Run `pawl status` for the cause." if has_outage(state) else _CHECK_ROUTE
         return finding(
-            Code.STATE_UNREAD, Subject("Kubernetes API"), f"could not be read: {why}", _CHECK_ROUTE
+            Code.STATE_UNREAD, Subject("Kubernetes API"), f"could not be read: {why}", remedy
         )
     if why := next((u.why for u in state.unread if u.cause == "connection"), ""):
         return finding(

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from pawl.core.model.durations import format_duration
-from pawl.core.model.facts.cluster import ClusterState, Installed
+from pawl.core.model.facts.cluster import ClusterState, Installed, Unread
 from pawl.core.model.findings import Code, Finding
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.rules import health, outages
@@ -29,7 +29,10 @@ from pawl.core.rules.version_verdict import (
     judge_version,
 )
 
-__all__ = ["Cause", "can_version_help", "cause_of", "describe", "diagnose", "is_explained"]
+__all__ = [
+    "ROLLBACK", "Cause", "can_version_help", "cause_of", "describe", "diagnose", "is_explained",
+    "unexplained_sources",
+]  # fmt: skip
 
 MAX_CAUSES = 3
 """The number of causes that are described in full."""
@@ -279,11 +282,10 @@ def is_explained(found: Finding, causes: Sequence[Cause], state: ClusterState) -
     node = state.node(name)
     for cause in causes:
         is_on_host = (node.host if node and node.host else name) in cause.hosts
-        if cause.path and is_on_host and found.about.name == cause.path:
-            return True
-        is_duplicate = found.code in (Code.DUPLICATE_MANIFEST, Code.WOULD_NOT_RESTART)
-        if cause.path and is_on_host and is_duplicate and found.about.kind == cause.component:
-            return True
+        for host in cause.hosts if cause.path else ():
+            is_about_file = cause.path in found.subject.split() and found.subject.endswith(host)
+            if is_about_file or found.subject == f"{cause.component} on {host}":
+                return True
         if not cause.is_outage:
             continue
         if found.code in _SYMPTOMS and (is_on_host or not state.has_api):
@@ -291,6 +293,21 @@ def is_explained(found: Finding, causes: Sequence[Cause], state: ClusterState) -
         if found.code in _CONTROL_PLANE_SYMPTOMS and cause.component != "kubelet":
             return True
     return False
+
+
+def unexplained_sources(state: ClusterState, causes: Sequence[Cause]) -> list[Unread]:
+    """Return the sources that are unreadable for another reason than these causes."""
+    down = {host for cause in causes if cause.is_outage for host in cause.hosts}
+    if not down:
+        return list(state.unread)
+    down |= {each.host for each in health.problems(state) if each.has_failed}
+    remaining = []
+    for unread in state.unread:
+        is_independent = unread.source.startswith(("host ", "load balancer", "machines"))
+        is_effect = not state.has_api or unread.source.rpartition(" ")[2] in down
+        if is_independent or not is_effect:
+            remaining.append(unread)
+    return remaining
 
 
 def describe(causes: Sequence[Cause]) -> list[str]:

@@ -26,24 +26,27 @@ from pawl.core.rules import quorum, skew
 from pawl.core.rules.canary import canary_host
 
 
-def violations(state: ClusterState) -> tuple[str, ...]:
-    """Return a message for each safety invariant that this cluster state violates."""
+def violations(state: ClusterState, *, is_projected: bool = False) -> tuple[str, ...]:
+    """Return a message for each safety invariant that this cluster state violates. The messages
+    about a projected state are conditional, so that they do not read like an outage."""
+    has, are = ("would have only", "would be") if is_projected else ("has", "are")
     found = list(skew.skew_violations(state))
     voters = state.voters
     down = [m.name for m in voters if not m.healthy]
     if not quorum.restart_causes_outage(state) and not quorum.has_quorum(state):
         found.append(
-            f"etcd has {len(voters) - len(down)} of {len(voters)} voters healthy and needs "
+            f"etcd {has} {len(voters) - len(down)} of {len(voters)} voters healthy and needs "
             f"{quorum.size(len(voters))} for quorum."
         )
     elif len(down) > 1:
-        found.append(f"etcd members {', '.join(down)} are down at the same time.")
+        found.append(f"etcd members {', '.join(down)} {are} down at the same time.")
     servers = state.api_servers
     not_serving = [a.host for a in servers if not state.is_serving(a.host)]
     if len(servers) > 1 and len(not_serving) == len(servers):
-        found.append("no API server serves through the load balancer.")
+        serves = "would serve" if is_projected else "serves"
+        found.append(f"no API server {serves} through the load balancer.")
     elif len(not_serving) > 1:
-        found.append(f"API servers {', '.join(not_serving)} are out of service at the same time.")
+        found.append(f"API servers {', '.join(not_serving)} {are} out of service at the same time.")
     return tuple(found)
 
 
@@ -52,9 +55,9 @@ def broken_by(action: Action, state: ClusterState) -> tuple[str, ...]:
     completes."""
     if isinstance(action, EmulateApiServer) and action.before_nodes:
         state = replace(state, nodes=())
-    moments = (action.during(state), action.after(state))
-    found = [v for moment in moments if moment is not state for v in violations(moment)]
-    before = set(violations(state) if found else ())
+    moments = (m for m in (action.during(state), action.after(state)) if m is not state)
+    found = [v for moment in moments for v in violations(moment, is_projected=True)]
+    before = set(violations(state, is_projected=True) if found else ())
     return tuple(v for v in dict.fromkeys(found) if v not in before)
 
 

@@ -27,6 +27,11 @@ from pawl.core.release_data.store import ReleaseData
 ONE_RELEASE = "KUBE_APISERVER_SERVE_REMOVED_APIS_FOR_ONE_RELEASE"
 """The environment variable that makes an API server serve removed APIs for one more release
 (apiserver `pkg/server/deleted_kinds.go`)."""
+_SECURITY = re.compile(
+    r"(?i)auth|audit|encrypt|kms|oidc|token|service-?account|requestheader|rbac|abac"
+    r"|client-?(?:ca|cert|key)|certificate|tls|cafile|certfile|keyfile"
+)
+"""Matches the settings for authentication, authorization, audit and encryption."""
 _SENTENCE = re.compile(r"(?<=\.)\s+(?=[A-Z])")
 _FUTURE_REMOVAL = "will be removed"
 """Marks the sentence in a flag's deprecation notice that is obsolete once the flag is removed."""
@@ -117,6 +122,17 @@ def feature_gates(upgrade: ComponentUpgrade) -> Iterator[Finding]:
             )
 
 
+def security_remedy(setting: str) -> str | None:
+    """Return the remedy for an unsupported setting that protects the cluster, or None for any other
+    setting. Without it, a component starts with a weaker default, such as AlwaysAllow."""
+    if not _SECURITY.search(setting):
+        return None
+    return (
+        "This setting protects the cluster, so replace it with an equivalent one that both "
+        "versions accept. Then restart the component, one host at a time."
+    )
+
+
 def removed_flags(upgrade: ComponentUpgrade) -> Iterator[Finding]:
     """Report flags that the target version has removed."""
     component = upgrade.component
@@ -133,6 +149,7 @@ def removed_flags(upgrade: ComponentUpgrade) -> Iterator[Finding]:
                 upgrade.subject,
                 f"runs with --{row.flag}, which was removed in {row.removed}{note}: "
                 f"{component} {row.removed} does not start with this flag.",
+                security_remedy(row.flag),
                 minor=row.removed,
                 where=upgrade.location(flag.path, flag.line),
             )
@@ -201,7 +218,10 @@ def configuration(upgrade: ComponentUpgrade) -> Iterator[Finding]:
                 subject,
                 f"uses {api} {row.kind}, which was removed in {row.removed}: "
                 f"{document.component} {row.removed} cannot read this file.",
-                f"Convert the file to {best}." if best else "Remove it; there is no replacement.",
+                f"Convert the file to {best}."
+                if best
+                else security_remedy(f"{document.role} {api}")
+                or "Remove it; there is no replacement.",
                 minor=row.removed,
                 where=upgrade.location(document.path, line),
             )

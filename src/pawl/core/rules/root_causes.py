@@ -7,14 +7,18 @@ Apply this after waivers, so that a waived cause never hides a blocker.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
+from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Code, Finding, Subject, Trait
-from pawl.core.model.plural import abbreviate
+from pawl.core.model.findings import Code, Finding, Subject, Trait, finding
+from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.release_notes import EvaluatedNote
+from pawl.core.model.waivers import format_blockers
+from pawl.core.rules import diagnosis, outages
 from pawl.core.rules.connectivity import connection_failure
 
 OUTAGES = (
@@ -68,6 +72,56 @@ def root_causes(
         merged |= _merge_outage(findings)
     remaining = [kept for found in remaining if (kept := merged.get(found, found))]
     return _merge_shared_logins(remaining, state)
+
+
+def with_diagnosis(
+    refused: Refused, state: ClusterState, rollback_remedies: Iterable[str] | None = None
+) -> Refused:
+    """Return a refusal that begins with the diagnosis, and omits the blockers that it explains.
+
+    Args:
+        refused: The refusal of a plan.
+        state: The state from which the plan was made.
+        rollback_remedies: For a rollback, the advice if the diagnosis explains every blocker. It
+            replaces the advice to roll back.
+    """
+    causes = diagnosis.diagnose(state, refused.blockers)
+    if not causes:
+        return refused
+    if rollback_remedies is not None:
+        causes = tuple(
+            dataclasses.replace(c, remedy="", command="") if c.command == diagnosis.ROLLBACK else c
+            for c in causes
+        )
+    reasons = list(refused.reasons)
+    others = [f for f in refused.blockers if not diagnosis.is_explained(f, causes, state)]
+    if rollback_remedies is None and outages.is_api_down(state):
+        reasons = []  # The checks of an upgrade mean nothing without the API.
+    elif len(others) < len(refused.blockers):
+        reasons = format_blockers(root_causes(others, state)) or [*(rollback_remedies or ())]
+    return Refused([*diagnosis.describe(causes), *reasons], refused.blockers)
+
+
+def fold_unready_nodes(findings: Iterable[Finding], state: ClusterState) -> list[Finding]:
+    """Replace the warnings about the unhealthy pods of NotReady nodes with one for these nodes."""
+    nodes = [node.name for node in state.nodes if not node.ready]
+    affected = {
+        Subject(w.kind, w.name, w.namespace) for w in state.workloads if set(nodes) & set(w.nodes)
+    }
+    kept, folded = [], set()
+    for found in findings:
+        workload = found.about.workload or found.about
+        is_symptom = found.code in (Code.PDB_EXHAUSTED, Code.WORKLOAD_DEGRADED)
+        if is_symptom and workload in affected and not found.is_blocking and not found.waived:
+            folded.add(workload)
+        else:
+            kept.append(found)
+    if not folded:
+        return kept
+    message = f"is not Ready, so {counted(len(folded), 'workload', 'have')} unavailable pods."
+    subject = Subject("node", abbreviate(nodes))
+    remedy = "The run does not wait for these pods."
+    return [finding(Code.NODE_NOT_READY, subject, message, remedy, warn=True), *kept]
 
 
 def _merge_shared_logins(blockers: list[Finding], state: ClusterState) -> list[Finding]:

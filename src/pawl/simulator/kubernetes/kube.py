@@ -72,6 +72,13 @@ class SimKube(SimPort):
             if d.kind == "StatefulSet" and d.replicas and d.has_new_revision
         ]
 
+    async def latest_warning(self, pod: Pod) -> str:
+        pods = (await self._call_api()).pods
+        if pod.terminating and pod.name in pods.frozen:
+            return "FailedKillPod: the runtime cannot signal the container"
+        waiting = next((p.waiting for p in pods.pods.values() if p.uid == pod.uid), "")
+        return f"Failed: Error: {waiting}" if waiting else ""
+
     async def lease_holders(self) -> list[str]:
         pods = (await self._call_api()).pods
         leaders = (p for d in pods.deployments if d.elects_leader for p in pods.pods_of(d)[:1])

@@ -21,7 +21,7 @@ PORTS = {
         "kubeadm_state set_kubeadm_version "
         "set_scale_down taint untaint restart_denial forced_restarts lease_holders "
         "set_load_balancer_exclusion test_images delete_image_tests "
-        "replica_status cpu_utilization volumes_attached",
+        "latest_warning replica_status cpu_utilization volumes_attached",
     ),
     "hosts": (
         hosts.Hosts,

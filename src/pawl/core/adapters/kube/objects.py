@@ -37,6 +37,15 @@ class Cause(ApiStruct, frozen=True, kw_only=True):
         force_setattr(self, "message", single_line(self.message))
 
 
+class EventPart(ApiStruct, frozen=True, kw_only=True):
+    """An event. Depending on the API that has created it, one of its times is null."""
+
+    reason: str = ""
+    message: str = ""
+    last_timestamp: str | None = None
+    event_time: str | None = None
+
+
 class Details(ApiStruct, frozen=True, kw_only=True):
     causes: tuple[Cause, ...] | None = None
 

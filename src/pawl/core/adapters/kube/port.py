@@ -16,7 +16,13 @@ from pawl.core.adapters.kube.kubeadm_config import (
     parse_state,
     with_api_server_flags,
 )
-from pawl.core.adapters.kube.objects import Attachment, IgnoredResponse, LeaseObject, PodMetrics
+from pawl.core.adapters.kube.objects import (
+    Attachment,
+    EventPart,
+    IgnoredResponse,
+    LeaseObject,
+    PodMetrics,
+)
 from pawl.core.adapters.kube.paths import namespaced_path, object_path, segment
 from pawl.core.adapters.kube.pods import CORDONED_BY, pod_of
 from pawl.core.adapters.kube.replicas import RESTARTED_AT, replica_status
@@ -190,6 +196,13 @@ class ApiKube:
 
     async def forced_restarts(self) -> list[ForcedRestart]:
         return await revisions.forced_restarts(self._client)
+
+    async def latest_warning(self, pod: Pod) -> str:
+        path = f"/api/v1/namespaces/{segment(pod.namespace)}/events"
+        selector = {"fieldSelector": f"involvedObject.uid={pod.uid},type=Warning"}
+        events = await self._client.list_all(path, EventPart, selector)
+        last = max(events, key=lambda e: e.last_timestamp or e.event_time or "", default=None)
+        return f"{last.reason}: {last.message}" if last else ""
 
     async def lease_holders(self) -> list[str]:
         selector = {"fieldSelector": "metadata.namespace!=kube-node-lease"}

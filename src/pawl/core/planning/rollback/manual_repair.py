@@ -12,6 +12,7 @@ from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Version
 from pawl.core.planning.repair import can_repair
 from pawl.core.rules import health, outages
+from pawl.core.rules.diagnosis import can_version_help
 from pawl.core.rules.excluded_workers import Exclusion
 
 
@@ -41,20 +42,19 @@ def instructions(state: ClusterState, target: Target) -> Iterator[str]:
         kubelet = state.installed(stalled[0], "kubelet")
         yield (
             f"The kubelet is down on {abbreviate(stalled)}, so the static pods there cannot start. "
-            f"Check {kubelet.log_hint}. If kubelet {kubelet.selected_version} is the cause, "
-            "install the previous version manually. Start the kubelet, and repeat this command."
+            f"If kubelet {kubelet.selected_version} is the cause, install the previous version "
+            "manually. Start the kubelet, and repeat this command."
         )
     reachable = {host.name for host in state.hosts if host.reachable}
     for name in health.COMPONENTS:
         failed = outages.failed_hosts(state, name)
-        if broken := [host for host in failed if host in reachable and host not in stalled]:
-            it = state.installed(broken[0], name)
+        failed = [host for host in failed if host in reachable and host not in stalled]
+        if any(can_version_help(state, host, name) for host in failed):
             option = "--etcd VERSION" if name == "etcd" else "--to VERSION"
             yield (
-                f"{name} {it.version} is down on {abbreviate(broken)}, and this rollback has no "
-                f"other version that can start there. Check {it.log_hint} and fix the cause. If a "
-                f"later patch release fixes it, run `pawl upgrade {option}`. If an earlier one "
-                f"works, run `pawl rollback {option}`."
+                f"This rollback has no other version of {name} that can start, so fix its error. "
+                f"If a later patch release fixes it, run `pawl upgrade {option}`. If an earlier "
+                f"one works, run `pawl rollback {option}`."
             )
     for group in (g for g in state.groups if g.role != "worker"):
         name = "etcd" if group.role == "etcd" else health.API_SERVER

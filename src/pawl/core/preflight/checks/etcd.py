@@ -184,7 +184,7 @@ def mixed(facts: Facts) -> Iterator[Finding]:
     """
     minors = sorted({m.minor_line for e in facts.state.members if (m := _version(e))})
     if len(minors) > 1 and not facts.touches_etcd:
-        newest = max(v for e in facts.state.members if (v := _version(e)))
+        newest = fixed_release("etcd", max(v for e in facts.state.members if (v := _version(e))))
         yield finding(
             Code.ETCD_MIXED_VERSIONS,
             "etcd",

@@ -9,9 +9,12 @@ from msgspec.structs import replace
 from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, workloads_of
+from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code, Finding, finding
+from pawl.core.model.plural import abbreviate
+from pawl.core.model.version import minor_of
 from pawl.core.preflight.checks.facts import Exempt, Facts, check
-from pawl.core.rules import interrupted
+from pawl.core.rules import interrupted, skew
 from pawl.core.rules.add_ons import add_ons_in_scope
 
 
@@ -63,12 +66,25 @@ def obstacles(facts: Facts) -> Iterator[Finding]:
             message = (
                 f"{o.message} The plan upgrades this add-on, and its rollout could not complete."
             )
-            blocker = finding(Code.WORKLOAD_DEGRADED, o.about, message)
+            remedy = None
+            if ahead := _nodes_ahead_of_api(facts.state):
+                message += (
+                    f" The kubelet of {abbreviate(ahead)} is newer than an API server, which "
+                    "violates the version skew policy and can keep its pods from starting."
+                )
+                remedy = "Upgrade the API servers first, with `--only control-plane`."
+            blocker = finding(Code.WORKLOAD_DEGRADED, o.about, message, remedy)
             yield replace(blocker, subject=o.subject)
         elif o.code != Code.WORKLOAD_DEGRADED or not _reported_elsewhere(
             facts, facts.moves, o.workload
         ):
             yield o.without_details()
+
+
+def _nodes_ahead_of_api(state: ClusterState) -> list[str]:
+    span = skew.api_range(state)
+    minors = ((node.name, minor_of(node.kubelet or "")) for node in state.nodes)
+    return [name for name, minor in minors if span and minor and minor > span[0]]
 
 
 def _kubeadm_upgrades(facts: Facts, workload: str) -> bool:
