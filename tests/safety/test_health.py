@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState, HealthCheck, Unread
 from pawl.core.model.facts.groups import Group
-from pawl.core.rules import health, outages
+from pawl.core.rules import diagnosis, health, outages
 from pawl.core.rules.etcd_data import old_binary_blocker
 from pawl.core.rules.health import API_SERVER as API
 from support.cluster_states import TAKEN_AT, cluster
@@ -339,9 +339,9 @@ def test_crash_loop_names_the_root_cause() -> None:
         failed = (edit(edits.installed, f"cp-{n}", name, state="failed") for n in numbers)
         return edited(state, silent(name, *numbers), *failed)
 
-    describe, everywhere = outages.describe_crash_loop, crash(STACKED, SCHEDULER, 1, 2, 3)
+    describe, everywhere = diagnosis.crash_loop, crash(STACKED, SCHEDULER, 1, 2, 3)
     assert describe(STACKED) is None
-    assert describe(crash(STACKED, API, 2)) == f"{API} is in a crash loop on cp-2."
+    assert describe(crash(STACKED, API, 2)) == f"{API} 1.36.0 is in a crash loop on cp-2."
     assert describe(crash(STACKED, API, 2), everywhere=True) is None
     assert SCHEDULER in str(describe(everywhere, everywhere=True))
     assert describe(ALL_SILENT(everywhere)) is None
@@ -355,10 +355,10 @@ def test_hosts_of_a_controller_exclude_those_of_the_other_controller() -> None:
 def test_outage_is_described_by_its_root_cause() -> None:
     stopped = edited(STACKED, silent(SCHEDULER), installed(SCHEDULER, state="down"))
     crashing = edited(stopped, silent(API), installed(API, state="failed"))
-    assert outages.describe_outage(STACKED) is None
-    assert "is down on cp-1. Check" in str(outages.describe_outage(stopped))
-    assert str(outages.describe_outage(crashing)).startswith(API)
-    assert "is in a crash loop on cp-1" in str(outages.describe_outage(crashing))
+    assert diagnosis.diagnose(STACKED) == ()
+    assert diagnosis.diagnose(stopped)[0].summary.endswith("is not running on cp-1.")
+    assert diagnosis.diagnose(crashing)[0].component == API
+    assert "is in a crash loop on cp-1" in diagnosis.diagnose(crashing)[0].summary
 
 
 def test_old_etcd_may_start_with_an_unknown_cluster_version_only_after_a_failed_first_start() -> (

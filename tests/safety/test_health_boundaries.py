@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState, HealthCheck, Unread
-from pawl.core.rules import health, outages, quorum
+from pawl.core.rules import diagnosis, health, outages, quorum
 from pawl.core.rules.etcd_data import old_binary_blocker
 from pawl.core.rules.health import API_SERVER as API
 from support.cluster_states import TAKEN_AT, cluster
@@ -94,7 +94,7 @@ def test_etcd_without_known_members_explains_no_outage() -> None:
 def test_stopped_component_is_not_in_a_crash_loop() -> None:
     stopped = edits.api_server(exited("cp-1", API)(STACKED), "cp-1", ready=False)
     assert outages.has_outage(stopped)
-    assert outages.describe_crash_loop(stopped) is None
+    assert diagnosis.crash_loop(stopped) is None
 
 
 def test_only_its_own_response_shows_that_a_member_is_part_of_no_quorum() -> None:

@@ -18,9 +18,9 @@ from pawl.core.model.upgrade_record import PreviousVersions, TemplateChange
 from pawl.core.planning import repair
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.rollback.progress import next_command
+from pawl.core.rules.diagnosis import diagnose
 from pawl.core.rules.etcd_data import old_binary_blocker
 from pawl.core.rules.health import API_SERVER as API
-from pawl.core.rules.outages import describe_outage
 from pawl.simulator.cluster import SimCluster
 from support.cluster_states import TAKEN_AT, cluster, config
 from support.sim.groups import grouped
@@ -132,12 +132,13 @@ def test_repair_changes_only_what_is_down_and_can_start(
         ([], ""),
         ([STOPPED], ""),
         ([crash(API, 1, 2)], f"{API} 1.36.2 is in a crash loop on cp-1, cp-2"),
-        ([crash(API), installed(API, state="down")], f"{API} 1.36.2 is down on cp-1"),
+        ([crash(API), installed(API, state="down")], f"{API} 1.36.2 is not running on cp-1"),
         ([crash(API), LOCAL_ETCD, edit(edits.member, "cp-1", healthy=False)], ""),
     ],
 )
 def test_outage_is_described_by_its_cause(changes: list[Edit], expected: str) -> None:
-    assert (describe_outage(edited(STATE, *changes)) or "").partition(". ")[0] == expected
+    causes = diagnose(edited(STATE, *changes))
+    assert "".join(cause.summary for cause in causes).removesuffix(".") == expected
 
 
 def test_repair_leaves_out_the_skipped_hosts() -> None:

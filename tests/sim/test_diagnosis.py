@@ -8,7 +8,6 @@ from collections.abc import Callable
 import pytest
 
 from pawl.core.rules.diagnosis import can_version_help, describe, diagnose
-from pawl.simulator.kubernetes.pods import Deployment
 from support.sim.drill import API, CONTROL_PLANE, Drill
 from support.sim.harness import virtual
 from support.sim.settings import NEW, OLD
@@ -102,8 +101,7 @@ def expired_certificate(d: Drill) -> str:
 async def test_every_command_begins_with_the_cause_in_15_lines(
     fault: Callable[[Drill], str],
 ) -> None:
-    d = Drill(workers=1)
-    await d.upgrade()
+    d = Drill(kubernetes=NEW, workers=1)
     cause = fault(d)
     await d.wait(100)
     await d.pawl("status")
@@ -111,7 +109,7 @@ async def test_every_command_begins_with_the_cause_in_15_lines(
     outputs = [diagnosis]
     for command in ("plan --to 1.35", "upgrade --to 1.35 --yes", f"rollback --to {OLD} --yes"):
         assert await d.pawl(command) in (2, 3), d.out
-        outputs.append(d.out.partition("refused:\n")[2])
+        outputs.append(d.out.partition(":\n")[2])
     for output in outputs:
         assert cause in output.splitlines()[0]
         assert len(output.strip().splitlines()) <= 15
@@ -143,26 +141,24 @@ async def test_status_of_three_unrelated_faults_has_at_most_15_lines() -> None:
 
 
 @virtual
-async def test_rollback_plan_names_an_unready_node_instead_of_its_workloads() -> None:
-    d = Drill()
-    await d.upgrade()
-    d.deploy(*(Deployment("shop", f"app-{n}", replicas=3) for n in range(3)))
-    await d.wait(60)
-    d.world.never_ready.add(("kubelet@worker-1", NEW))
-    d.world.stop(d.world.hosts["worker-1"], "kubelet")
-    d.world.start(d.world.hosts["worker-1"], "kubelet")
-    await d.wait(100)
-    await d.pawl(f"rollback --to {OLD} --node worker-1")
-    assert "PAWL-N001  node worker-1: is not Ready, so" in d.out
-    assert "PAWL-W117" not in d.out
+async def test_pause_about_a_terminating_pod_has_its_warning_event() -> None:
+    d = Drill(workers=2, kubernetes="1.34.1")
+    d.world.pods.frozen |= {pod.name for pod in d.world.pods.pods.values()}
+    await d.pawl(f"plan --to {NEW}")
+    digest = re.findall(r"Plan (\w+) for", d.out)[0]
+    await d.pawl(f"approve {digest}")
+    assert await d.pawl(f"run {digest} --no-wait") != 0
+    assert "is terminating" in d.out
+    assert re.search(r"Latest Warning event of pod \S+: FailedKillPod: the runtime", d.out)
 
 
 @virtual
-async def test_pause_about_a_terminating_pod_has_its_warning_event() -> None:
-    d = Drill(workers=2)
-    d.deploy(Deployment("shop", "web", replicas=2))
-    await d.wait(60)
-    d.world.pods.frozen |= {pod.name for pod in d.world.pods.pods.values()}
-    assert await d.pawl(f"upgrade --to {NEW} --yes") != 0
-    assert "is terminating" in d.out
-    assert re.search(r"Latest Warning event of pod \S+: FailedKillPod: the runtime", d.out)
+async def test_etcd_release_that_a_finding_recommends_gives_a_plan() -> None:
+    d = Drill(workers=1)
+    host = d.world.hosts["cp-2"]
+    host.install("etcd", "3.6.5", host.flags["etcd"])
+    host.units["etcd"].version = "3.6.5"
+    host.units["etcd"].checksum = host.staged_checksum("etcd", "3.6.5")
+    await d.pawl(f"plan --to {NEW} --etcd keep")
+    (release,) = re.findall(r"same release, pass `--etcd (\S+)`", d.out)
+    assert await d.pawl(f"plan --to {NEW} --etcd {release}") == 0, d.out

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.observer import Observer
-from pawl.core.rules import health, outages
+from pawl.core.rules import diagnosis, health, outages
 
 RETRY_DELAY_SECONDS = 3.0
 """Seconds to wait before reading the cluster state again after a lost or slow response."""
@@ -22,7 +22,7 @@ async def observe_with_retry(observer: Observer, clock: Clock) -> ClusterState:
         return state
     servers = (health.assess(state, a.host, health.API_SERVER) for a in state.api_servers)
     is_flapping = any(each.status == "unstable" for each in servers)
-    if is_flapping or (outages.is_api_down(state) and outages.describe_crash_loop(state)):
+    if is_flapping or (outages.is_api_down(state) and diagnosis.crash_loop(state)):
         return state  # The hosts confirm the outage, and every second prolongs it.
     await clock.sleep(RETRY_DELAY_SECONDS)
     return await observer.observe(state)

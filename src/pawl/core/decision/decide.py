@@ -39,7 +39,7 @@ from pawl.core.model.plural import counted
 from pawl.core.model.run_state import WAITING, RunState
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.model.version import Version
-from pawl.core.rules import drift, health, interrupted, invariants, outages, quorum
+from pawl.core.rules import diagnosis, drift, health, interrupted, invariants, quorum
 from pawl.core.scheduling import scheduling
 
 MAX_ATTEMPTS = 3
@@ -346,7 +346,7 @@ def _start_blocker(
         if not interrupted.explained(u, state, target)
     ]
     if unread:
-        why = outages.describe_crash_loop(state)
+        why = diagnosis.crash_loop(state)
         return f"{why or ''} {unread[0].source} could not be read ({unread[0].why}).".lstrip()
     if action.NON_DISRUPTIVE:
         return None
@@ -366,7 +366,7 @@ def _start_blocker(
         why = _control_plane_blocker(action, target, state)
         if why:
             return why
-    elif why := outages.describe_crash_loop(state, everywhere=True):
+    elif why := diagnosis.crash_loop(state, everywhere=True):
         return why  # No pod would be replaced.
     if action.node and not _reverts_failed_node(action, state):
         why = _node_blocker(action.node, state, busy)

@@ -37,7 +37,7 @@ from pawl.core.model.settings.policy import PolicyConfig, TimeoutConfig
 from pawl.core.planning.rollback import advice
 from pawl.core.ports.journal import Stamp
 from pawl.core.ports.observer import ALL_PARTS, StatePart
-from pawl.core.rules import outages
+from pawl.core.rules import diagnosis
 from pawl.core.rules.excluded_workers import Exclusion
 
 Condition = Callable[[ClusterState], str | None]
@@ -330,7 +330,7 @@ class Context:
 
     def control_plane_crash(self) -> str | None:
         """Describe a component that crashes on all of its hosts, from the control loop's polls."""
-        return outages.describe_crash_loop(self._cluster.state, everywhere=True)
+        return diagnosis.crash_loop(self._cluster.state, everywhere=True)
 
     def waiting(self, why: str) -> None:
         """Report why this step is waiting, and any outage that keeps the wait from ending."""

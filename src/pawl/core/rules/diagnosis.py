@@ -22,7 +22,6 @@ from pawl.core.rules.host_faults import (
     find_fault,
 )
 from pawl.core.rules.version_verdict import (
-    Attempt,
     Verdict,
     can_version_help,
     failing_version,
@@ -30,8 +29,8 @@ from pawl.core.rules.version_verdict import (
 )
 
 __all__ = [
-    "ROLLBACK", "Cause", "can_version_help", "cause_of", "describe", "diagnose", "is_explained",
-    "unexplained_sources",
+    "ROLLBACK", "Cause", "can_version_help", "cause_of", "crash_loop", "describe", "diagnose",
+    "is_explained", "unexplained_sources",
 ]  # fmt: skip
 
 MAX_CAUSES = 3
@@ -113,6 +112,20 @@ def diagnose(state: ClusterState, findings: Iterable[Finding] = ()) -> tuple[Cau
     index = next((i for i, cause in enumerate(causes) if cause.is_outage), 0)
     causes[index] = replace(causes[index], consequences=tuple(folded))
     return tuple(causes)
+
+
+def crash_loop(state: ClusterState, *, everywhere: bool = False) -> str | None:
+    """Return the summary of the first crash loop in the control plane, or None.
+
+    Unlike `diagnose`, this ignores the nodes, so a run can call it at every poll. With
+    `everywhere`, only a component that crashes on all of its hosts counts.
+    """
+    for component in health.COMPONENTS:
+        failed = outages.failed_hosts(state, component)
+        hosts = [host for host in failed if health.assess(state, host, component).is_crashing]
+        if hosts and (hosts == health.hosts_of(state, component) or not everywhere):
+            return cause_of(state, hosts, component).summary
+    return None
 
 
 def _failures(state: ClusterState) -> Iterator[Health]:
@@ -207,13 +220,14 @@ def _alarms(state: ClusterState) -> Iterator[Cause]:
 
 
 def cause_of(
-    state: ClusterState, hosts: Sequence[str], component: str, attempt: Attempt = ""
+    state: ClusterState, hosts: Sequence[str], component: str, *, is_new: bool = False
 ) -> Cause:
-    """Return the cause of a component that fails in the same way on these hosts."""
+    """Return the cause of a component that fails in the same way on these hosts. See
+    `judge_version` for `is_new`."""
     all_health = [health.assess(state, host, component) for host in hosts]
     worst = max(all_health, key=lambda each: (each.is_crashing, each.has_failed))
     it, fault = state.installed(worst.host, component), _fault_of(state, worst)
-    version, reason = judge_version(state, worst.host, component, attempt)
+    version, reason = judge_version(state, worst.host, component, is_new=is_new)
     name, where = f"{component} {failing_version(it)}".strip(), abbreviate(hosts)
     condition = "has crashed recently" if worst.status == "unstable" else worst.evidence
     summary, command = f"{name} {condition} on {where}.", ""
@@ -267,8 +281,10 @@ def _evidence(state: ClusterState, host: str, it: Installed) -> tuple[str, ...]:
     restarts = f" after {counted(it.restarts, 'restart')}" if it.restarts else ""
     if it.evidence and it.evidence.error:
         lines = [f"Last error on {host}{restarts}: {it.evidence.error}"]
-    else:
+    elif it.logs:
         lines = [f"No error is known{restarts}. See {it.log_hint} on {host}."]
+    else:
+        lines = []
     if it.evidence and (changed := it.evidence.changed):
         path = max(changed, key=lambda path: changed[path])
         age = format_duration(max(state.taken_at - changed[path], 1.0))

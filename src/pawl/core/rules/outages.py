@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pawl.core.model.facts import machines, stacked
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.plural import abbreviate
 from pawl.core.rules import health, quorum, skew
 from pawl.core.rules.health import API_SERVER, COMPONENTS
 
@@ -90,31 +89,3 @@ def failed_hosts(state: ClusterState, component: str) -> list[str]:
         if health.assess(state, host, component).has_failed
         and not lacks_dependency(state, host, component)
     ]
-
-
-def describe_crash_loop(state: ClusterState, *, everywhere: bool = False) -> str | None:
-    """Describe the first crash loop that no other outage explains, or return None. With
-    `everywhere`, only a component that crashes on all of its hosts counts."""
-    for component in COMPONENTS:
-        failed = failed_hosts(state, component)
-        crashing = [host for host in failed if health.assess(state, host, component).is_crashing]
-        if crashing and (crashing == health.hosts_of(state, component) or not everywhere):
-            return f"{component} is in a crash loop on {abbreviate(crashing)}."
-    return None
-
-
-def describe_outage(state: ClusterState) -> str | None:
-    """Describe the first outage that no other one explains, and its remedy, or return None."""
-    for component in COMPONENTS:
-        if hosts := failed_hosts(state, component):
-            it, found = (
-                state.installed(hosts[0], component),
-                health.assess(state, hosts[0], component),
-            )
-            return (
-                f"{component} {it.version}".strip()
-                + f" is {'in a crash loop' if found.is_crashing else 'down'} on {abbreviate(hosts)}"
-                f". Check {it.log_hint} on {hosts[0]}. If an upgrade caused this, preview the "
-                "repair with `pawl rollback`."
-            )
-    return None

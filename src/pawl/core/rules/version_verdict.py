@@ -15,9 +15,6 @@ from pawl.core.rules import health, outages
 from pawl.core.rules.host_faults import duplicate_manifest, find_fault
 
 Verdict = Literal["is", "is-not", "may-be"]
-Attempt = Literal["", "new-version", "other-version"]
-"""What a step has just tried without success: "new-version" replaced a version that worked, and
-"other-version" replaced one that failed too."""
 RECENT_SECONDS = 600.0
 """A failure within this time after a change of version counts as having begun with it."""
 _NUMBERS = re.compile(r"\s*\d+")
@@ -37,14 +34,13 @@ def failing_version(it: Installed) -> str:
 
 
 def judge_version(
-    state: ClusterState, host: str, component: str, attempt: Attempt = ""
+    state: ClusterState, host: str, component: str, *, is_new: bool = False
 ) -> tuple[Verdict, str]:
-    """Return the verdict for a component that is down or unstable, and its reason as a clause."""
+    """Return the verdict for a component that is down or unstable, and its reason as a clause.
+    With `is_new`, a step has just replaced a version that worked."""
     if reason := _other_cause(state, host, component):
         return "is-not", reason
-    if attempt == "other-version":
-        return "is-not", "the other version failed too"
-    if attempt == "new-version":
+    if is_new:
         return "is", "the failure began with the change of version"
     it = state.installed(host, component)
     version = failing_version(it)

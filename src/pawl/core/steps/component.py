@@ -200,7 +200,7 @@ class Upgrade:
         ctx, host, name = self._ctx, self._host_name, self._name
         state = await ctx.observe(host, parts=self._parts, nodes=self._nodes)
         summary = f"{name} {self._action.target} on {host} did not become healthy: {cause}"
-        failure = await startup_failure.diagnose(ctx, host, name, summary, cause)
+        failure = await startup_failure.explain(ctx, host, name, summary, cause)
         current = state.installed(host, name).flags
         if not self._changes_binary() and flags.are_equivalent(
             current, self._previous_flags(current)

@@ -64,7 +64,7 @@ async def restart_host(ctx: Context, action: NodeAction) -> None:
                 await static_pods.rejoin(ctx, change.host, components)
         name = action.on(ctx.state)
         summary = f"{name} did not become healthy after its restart: {cause}"
-        failure = await startup_failure.diagnose(ctx, name, "kubelet", summary, cause)
+        failure = await startup_failure.explain(ctx, name, "kubelet", summary, cause)
         raise StepFailed(failure.message()) from cause
 
 

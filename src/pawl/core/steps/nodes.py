@@ -126,7 +126,7 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
         await kubelet.wait_until(partial(_registration_blocker, action, ctx, ctx.now()))
     except WaitTimeout as cause:
         if has_crashed:  # The previous kubelet would only crash again.
-            failure = await startup_failure.diagnose(ctx, host, "kubelet", str(cause), cause)
+            failure = await startup_failure.explain(ctx, host, "kubelet", str(cause), cause)
             raise StepFailed(failure.message()) from cause
         async with kubelet.rollback(cause) as version:
             await kubelet.restart_previous()

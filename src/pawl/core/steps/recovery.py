@@ -33,7 +33,7 @@ from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
-from pawl.core.rules import health, outages
+from pawl.core.rules import diagnosis, health
 from pawl.core.steps import (
     api_server,
     component,
@@ -225,7 +225,7 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
     unsafe_nodes: set[str] = set()
     first_error: StepFailed | None = None
     state = await ctx.observe_all()
-    if not state.has_api and outages.describe_crash_loop(state):
+    if not state.has_api and diagnosis.crash_loop(state):
         # The outage needs a repair, and an unfinished run prevents an upgrade that ends it.
         return (
             "The API is down, so any cordons and temporary changes to workloads remain until the "

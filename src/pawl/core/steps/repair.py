@@ -144,7 +144,7 @@ async def _repair(action: RepairComponent, ctx: Context, *, may_be_fixed: bool) 
         await _restart(action, ctx)
     except WaitTimeout as cause:
         summary = f"{name} {action.target} on {host} did not become healthy either: {cause}"
-        failure = await startup_failure.diagnose(ctx, host, name, summary, cause)
+        failure = await startup_failure.explain(ctx, host, name, summary, cause)
         ctx.reach(FAILED_TOO)
         outcome = await _restore(previous, ctx) if action.source != action.target else ""
         raise StepFailed(failure.message(outcome)) from cause

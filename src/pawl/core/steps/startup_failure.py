@@ -9,6 +9,7 @@ from pawl.core.engine.concurrent import with_background_task
 from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
 from pawl.core.formats.log_excerpt import relevant_lines
 from pawl.core.model.errors import NEXT_ACTION, StepFailed, Unreachable
+from pawl.core.rules import diagnosis
 from pawl.core.rules.health import CRASHES
 
 FIRST_CHECK_SECONDS = 5.0
@@ -40,11 +41,11 @@ class Failure:
         return "\n".join(filter(None, (self.report, outcome))) + NEXT_ACTION + self.action
 
 
-async def diagnose(
+async def explain(
     ctx: Context, host: str, component: str, summary: str, cause: WaitTimeout | None = None
 ) -> Failure:
-    """Read the log of a component that failed to start, and return a diagnosis. Call this before a
-    rollback writes more lines to that log."""
+    """Read the log of a component that failed to start, and add the diagnosis if the version is
+    not the cause. Call this before a rollback writes more lines to that log."""
     if "No space left on device" in summary:  # The component's log would show unrelated errors.
         return Failure(summary, f"free disk space on {host}, then run `pawl run`.")
     culprit = cause.culprit if isinstance(cause, StartFailed) else component
@@ -53,13 +54,16 @@ async def diagnose(
         lines = relevant_lines(await ctx.ports.hosts.component_log(host, culprit))
     except (StepFailed, Unreachable):
         lines = []
+    action = f"fix the {culprit} error on {host}, then run `pawl run`."
     if not lines:
-        return Failure(summary, f"check {source}, fix the cause, then run `pawl run`.")
+        action = f"check {source}, fix the cause, then run `pawl run`."
+    found = diagnosis.cause_of(ctx.state, [host], culprit, is_new=True)
+    if found.version == "is-not":
+        summary = f"{summary}\n{found.summary} {found.verdict}"
+        command = f" `{found.command}`." if found.command else ""
+        action = f"{found.remedy}{command} Then run `pawl run`."
     excerpt = "".join(f"\n  | {text}" for text in lines)
-    return Failure(
-        f"{summary}\nLast relevant lines of {source}:{excerpt}",
-        f"fix the {culprit} error on {host}, then run `pawl run`.",
-    )
+    return Failure(summary + (excerpt and f"\nLast relevant lines of {source}:{excerpt}"), action)
 
 
 async def unless_crashing(

@@ -203,7 +203,7 @@ async def rejoin(ctx: Context, host: str, pods: Collection[str], times: int = 3)
         culprit = next(
             (name for name in ordered if unhealthy_reason(host, (name,), ctx.state)), "kubelet"
         )
-        failure = await startup_failure.diagnose(ctx, host, culprit, str(late), late)
+        failure = await startup_failure.explain(ctx, host, culprit, str(late), late)
         raise WaitTimeout(failure.message()) from late
     if "etcd" in pods:
         await etcd_health.wait_until_caught_up(ctx, host)
