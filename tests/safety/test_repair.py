@@ -139,7 +139,7 @@ async def test_status_and_plan_name_the_crashing_version_and_lead_to_its_repair(
         assert await drill.pawl(line) == exit_codes.INCOMPLETE
         output = " ".join(drill.out.split())
         assert f"{API} {NEW} is in a crash loop on cp-1, cp-2, cp-3." in output
-        assert "`pawl rollback`" in output
+        assert "previous version: pawl rollback" in output
         assert "firewall" not in output
     await follow_advice(drill, "rollback", lambda: bool(drill.serves()))
     assert drill.versions(API) == ["1.33.13"] * 3

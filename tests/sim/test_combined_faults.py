@@ -189,5 +189,5 @@ async def test_rollback_to_the_crashing_version_does_not_succeed() -> None:
     drill.crash(MANAGER, *CONTROL_PLANE)
     await drill.wait(120)
     assert await drill.pawl("rollback --to 1.34 --yes") == exit_codes.REFUSED
-    assert f"{MANAGER} {NEW} is down" in drill.out
+    assert f"{MANAGER} {NEW} is in a crash loop" in drill.out
     assert "pawl rollback --to VERSION" in drill.out

@@ -144,7 +144,7 @@ async def test_status_of_three_unrelated_faults_has_at_most_15_lines() -> None:
 async def test_pause_about_a_terminating_pod_has_its_warning_event() -> None:
     d = Drill(workers=2, kubernetes="1.34.1")
     d.world.pods.frozen |= {pod.name for pod in d.world.pods.pods.values()}
-    await d.pawl(f"plan --to {NEW}")
+    await d.pawl(f"plan --to {NEW} --etcd keep")
     digest = re.findall(r"Plan (\w+) for", d.out)[0]
     await d.pawl(f"approve {digest}")
     assert await d.pawl(f"run {digest} --no-wait") != 0
