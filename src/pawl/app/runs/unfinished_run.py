@@ -39,25 +39,28 @@ async def describe_unfinished_run(cluster: Cluster, state: ClusterState) -> list
     """Return lines with the latest run's status and operator. For a run in this journal, add what
     it has taken out of service and the command that continues it. The list is empty if it ended."""
     record = await run_records.latest_run(cluster, state)
+    lines: list[str] = []
     try:
         runs = cluster.journal.runs() if _has_journal(cluster) else ()
         if runs:
             await run_records.close_if_superseded(cluster, state)
         if record and record.run not in runs and record.outcome not in ENDED:
             progress = f"has stopped ({record.outcome})" if record.outcome else "is in progress"
-            return [
+            lines = [
                 single_line(f"Run {record.run} ({record.goal}) {progress}."),
                 f"  {_describe_operator(record)} Its journal is on that machine.",
                 "  If nobody continues it there, repeat its command here to take over.",
             ]
+            if not record.outcome:
+                return lines  # A local run could not continue now.
         if not runs or (view := read_run_state(cluster.journal, runs[0])).outcome in ENDED:
-            return []
+            return lines
         plan = cluster.journal.plan(view.plan, past=True)
         alive = has_live_runner(cluster.lock, view.run)
     except (KeyError, PawlError) as error:  # The cluster's status is useful without the journal.
         return [f"The latest run could not be read from the journal: {error}"]
     status = status_of_plan(plan, view, cluster.clock.now(), cluster.config.policy, alive=alive)
-    lines = [f"Run {view.run} is unfinished: {status.done} of {status.steps} steps are done."]
+    lines += [f"Run {view.run} is unfinished: {status.done} of {status.steps} steps are done."]
     lines += [f"  {_describe_operator(record)}"] if record and record.run == view.run else []
     lines += [f"  Out of service: {phrase}" for phrase in describe_leftovers(plan, view, state)]
     lines += ["  " + status.why.partition("\n")[0]]

@@ -27,7 +27,7 @@ from pawl.core.report.indicators import Indicator
 from pawl.core.verify.analysis.pack import not_passed
 
 SKIPPED_NODES = "skipped nodes"
-MAX_NAMED = 3
+MAX_NAMED = 4
 """The number of subjects that one sentence of the verdict names. The report's notes list all."""
 _RESULTS = {
     "healthy": ("is still down", "are still down"),
