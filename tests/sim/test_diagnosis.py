@@ -162,3 +162,17 @@ async def test_etcd_release_that_a_finding_recommends_gives_a_plan() -> None:
     await d.pawl(f"plan --to {NEW} --etcd keep")
     (release,) = re.findall(r"same release, pass `--etcd (\S+)`", d.out)
     assert await d.pawl(f"plan --to {NEW} --etcd {release}") == 0, d.out
+
+
+@virtual
+async def test_refusal_after_a_repair_begins_with_the_unrelated_fault() -> None:
+    d = Drill(workers=1)
+    await d.upgrade()
+    d.crash(SCHEDULER, *CONTROL_PLANE)
+    cause = missing_peer_key(d)
+    await d.wait(100)
+    assert await d.pawl(f"rollback --to {OLD} --yes") != 0
+    assert d.versions(SCHEDULER)[:2] == [OLD, OLD]
+    refusal = d.out.rpartition("pawl: ")[2].strip().splitlines()
+    assert cause in refusal[1]
+    assert len(refusal) <= 15

@@ -32,12 +32,14 @@ from pawl.core.model.plan import Origin, Plan, Target
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.upgrade_record import Part
 from pawl.core.planning import overview, repair
+from pawl.core.planning.rollback import manual_repair
 from pawl.core.planning.rollback.advice import latest_change
 from pawl.core.planning.rollback.progress import PAUSED_BY_FAULT
 from pawl.core.planning.rollback.records import records_of
 from pawl.core.planning.rollback.target import RollbackRequest, previous_versions
 from pawl.core.rules import health
 from pawl.core.rules.excluded_workers import workers_of
+from pawl.core.rules.root_causes import with_diagnosis
 
 AUTOMATIC_ROLLBACK_ACTOR = "policy.metric_checks.on_fail"
 """The name recorded as the approver of an automatic rollback."""
@@ -134,7 +136,12 @@ async def _plan_again(
     cluster: Cluster, history: History, target: Target, origin: Origin
 ) -> Plan | None:
     if origin.run:
-        return await plan_for_target(cluster, history.state, target, origin, is_preview=False)
+        state = history.state
+        try:
+            return await plan_for_target(cluster, state, target, origin, is_preview=False)
+        except Refused as refused:
+            remedies = manual_repair.instructions(state, target)
+            raise with_diagnosis(refused, state, remedies) from None
     # The record of the upgrade may have been unreadable until now.
     request = RollbackRequest.for_target(target)
     return (await select_rollback(cluster, history, request, is_preview=False)).plan

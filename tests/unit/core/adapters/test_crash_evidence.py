@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import json
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
@@ -11,6 +13,7 @@ from typing import Any
 import pytest
 
 from pawl.core.adapters.hosts import crash_evidence, inuse
+from pawl.core.adapters.hosts.runtimes import pods
 from pawl.core.adapters.hosts.snapshot import HostSnapshot, evaluate
 from pawl.core.adapters.hosts.startup import inspection
 from pawl.core.model.errors import Unreachable
@@ -118,3 +121,15 @@ async def test_second_manifest_adds_no_flags_and_its_remedy_works(root: Path) ->
     assert cause.version == "is-not"
     subprocess.run(["/bin/sh", "-c", cause.command.removeprefix("sudo ")], check=True)
     assert (await first_cause(root)).version == "may-be"
+
+
+async def test_crashing_version_comes_from_the_container() -> None:
+    labels = {"io.kubernetes.pod.name": f"{API}-cp-1", "io.kubernetes.container.name": API}
+    exited = {"imageRef": "id", "state": pods.EXITED, "createdAt": "9000000000", "labels": labels}
+    image = {"id": "id", "repoTags": [f"registry.k8s.io/{API}:v1.35.1"]}
+    replies = ({"containers": [exited]}, {"images": [image]})
+    runtime = pods.RuntimeState(
+        *(base64.b64encode(json.dumps(r).encode()).decode() for r in replies)
+    )
+    assert pods.facts_of(API, "cp-1", "", {API: 5.0}, runtime)["crashed_version"] == "1.35.1"
+    assert "crashed_version" not in pods.facts_of(API, "cp-1", "", {API: 10.0}, runtime)
