@@ -313,3 +313,16 @@ async def test_refusal_names_what_depends_on_the_component(
         show(ctx, change(ctx.state))
         (condition,) = checks.stop_conditions(ctx, HOST, [component], has_failed=True)
         assert reason in repr(await condition())
+
+
+@virtual
+async def test_repair_needs_only_one_other_api_server_and_may_stop_one_that_is_starting() -> None:
+    async with step_context(stacked(3)) as ctx:
+        ctx.plan = replace(ctx.plan, kind="repair")
+        perform_as(ctx, RepairComponent(host=HOST, component=API, source="1.36.1", target="1.36.0"))
+        state = unready(3)(ctx.state)
+        show(ctx, state)
+        assert outcome(await checks.can_drain(ctx, HOST)) == "holds"
+        starting = api(state="starting", since=state.taken_at)
+        show(ctx, edited(state, unready(2, version=None), starting))
+        assert await check(ctx, API) == "holds"

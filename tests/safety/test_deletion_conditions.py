@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.core.engine.context import Context
-from pawl.core.model.actions import PublishTemplate, ReplaceMachine
+from pawl.core.model.actions import PublishTemplate, RepairMachine, ReplaceMachine
 from pawl.core.model.conditions import HOLDS
 from pawl.core.model.events import StepDone
 from pawl.core.model.facts import edits
@@ -32,6 +32,7 @@ from support.sim.step_context import (
     edit,
     edited,
     outcome,
+    perform_as,
     returning,
     show,
     step_context,
@@ -483,3 +484,35 @@ async def test_plan_can_list_a_replacement_as_unfinished() -> None:
         ctx.plan = replace(ctx.plan, findings=(other, listed))
         assert ownership.is_selected(ctx, ADDED)
         assert not ownership.is_selected(ctx, replace(ADDED, id="other"))
+
+
+@virtual
+async def test_node_that_has_just_registered_is_recorded_for_its_drain() -> None:
+    async with replacing("worker", OLD) as ctx:
+        action = replace(ctx.step.action, node="")
+        record = Replacement(step="", machine=Machine(id=OLD, name=OLD))
+        control = FixedControl(ctx, group_of(ctx.state, "worker"), record)
+        for check in deletion_checks.machine_conditions(ctx, action, control):
+            if await check() != HOLDS:
+                break
+        assert control.record.node == OLD
+
+
+@virtual
+async def test_repair_without_the_api_knows_the_machines_that_the_operator_has_confirmed() -> None:
+    async with replacing("control-plane", "cp-1") as ctx:
+        group = group_of(ctx.state, "control-plane")
+        repair = RepairMachine(
+            group=group.name,
+            role=group.role,
+            source="1.36.1",
+            target="1.36.0",
+            machine="cp-1",
+            host="cp-1",
+        )
+        ctx.plan = replace(ctx.plan, kind="repair", steps=())
+        perform_as(ctx, repair, is_last=True)
+        with_progress(ctx, group)
+        show(ctx, unread("machines")(ctx.state))
+        assert await listing_outcome(ctx, group) == "holds"
+        assert await listing_outcome(ctx, renamed(group, "other")) == "unknown"

@@ -9,11 +9,12 @@ from typing import get_args
 import pytest
 from msgspec.structs import replace
 
+from pawl.core.model.actions import UpgradeNode
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.facts.startup import StartupProblem
 from pawl.core.model.findings import Code, Finding, finding
-from pawl.core.model.plan import Origin, PlanKind
+from pawl.core.model.plan import Origin, PlanKind, Step
 from pawl.core.preflight import checks
 from pawl.core.preflight.checks.facts import CHECKS, Exempt, Facts, check
 from pawl.core.preflight.incident import incident_findings
@@ -123,3 +124,14 @@ async def test_new_check_runs_for_every_kind_of_plan_unless_it_is_exempt(
         del CHECKS[new_check]
     blocks = {k: f.is_blocking for k in found for f in found[k] if f.subject == "new check"}
     assert blocks == expected
+
+
+@virtual
+async def test_step_of_a_node_changes_its_host_under_another_name() -> None:
+    cluster = SimCluster(workers=1, workloads=False)
+    action = UpgradeNode(node="node-1", source="1.36.1", target="1.36.0")
+    steps = (Step(id="node", phase="nodes", action=action),)
+    plan = replace(build_plan(cluster, PATCH), kind="rollback", origin=FINALIZED, steps=steps)
+    state = host("worker-1", disk_free={"/": 0})(cluster.state())
+    state = replace(state, nodes=(replace(state.nodes[-1], name="node-1"),))
+    assert Code.DISK_FULL in [each.code for each in incident_findings(plan, state, cluster.config)]

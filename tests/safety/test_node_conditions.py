@@ -222,3 +222,20 @@ async def test_volumes_with_a_known_location_do_not_require_a_list_of_all_pods()
     async with step_context() as ctx:
         with_storage(ctx, volumes, pods=Unreachable("timed out"))
         assert outcome(await node_checks.has_no_local_data(ctx, NODE)) == "holds"
+
+
+@virtual
+async def test_new_pod_is_not_mistaken_for_an_uncordon() -> None:
+    async with step_context() as ctx:
+        with_pods(ctx, POD)
+        show(ctx, CORDONED(ctx.state))
+        assert "has new pods since its drain: n/a" in str(
+            await node_checks.is_drained(ctx, UPGRADE)
+        )
+
+
+@virtual
+async def test_empty_node_needs_no_read_of_the_workloads() -> None:
+    async with step_context() as ctx:
+        with_pods(ctx, workloads=Unreachable("timed out"))
+        assert await node_checks.new_pods(ctx, NODE) == []

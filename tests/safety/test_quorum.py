@@ -402,3 +402,30 @@ async def test_peer_blocks_a_stop_if_it_lags_or_has_lost_a_link() -> None:
         use(ctx, etcd=links(ctx.state))
         show(ctx, behind(3, 9999)(ctx.state))
         assert "entries behind" in str(await etcd_health.peer_blocker(ctx, "etcd-2"))
+
+
+@virtual
+async def test_stop_is_prepared_only_with_working_links_and_a_stable_quorum() -> None:
+    async with step_context() as ctx:
+        healthy = ctx.state
+        use(ctx, etcd=links(healthy, "23", "32"))
+        with pytest.raises(WaitTimeout, match="is down"):
+            await etcd_health.prepare_stop(ctx, "etcd-1", (), 5)
+
+        use(ctx, etcd=links(healthy))
+        show(ctx, unhealthy(3)(healthy), healthy)
+        recovered_at = ctx.now()
+        await etcd_health.prepare_stop(ctx, "etcd-2", (), 5)
+        assert ctx.now() >= recovered_at + etcd_health.STABLE_QUORUM_SECONDS
+
+
+@virtual
+async def test_failed_transfer_is_journaled_with_its_cause() -> None:
+    simulated = SimCluster(elections=None, workloads=False)
+    async with step_context(simulated) as ctx:
+        record_transfers(ctx, Unreachable("timed out"))
+        with pytest.raises(Temporary):
+            await etcd_health.leave_leadership(ctx, "etcd-1")
+    journal = repr(simulated.journal.entries)
+    assert "move-leader" in journal
+    assert "leadership did not move to etcd-2: timed out" in journal

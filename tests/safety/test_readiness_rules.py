@@ -341,3 +341,9 @@ def test_old_version_serves_no_api_before_its_introduction_or_its_promotion() ->
     assert not Downgrade(DATA, "1.29", "1.28", ALL_APIS).old_serves(NEW_API)
     assert Downgrade(DATA, "1.29", "1.28").old_serves(BETA_API)
     assert not Downgrade(DATA, "1.29", "1.28").old_serves(replace(BETA_API, served_from="1.29"))
+
+
+def test_writers_of_each_object_are_recorded() -> None:
+    objects = ObjectCheck(Downgrade(DATA, "1.34", "1.33"))
+    asyncio.run(check_objects(FixedObjects([workload()]), objects))
+    assert list(objects.writers.values()) == ["helm"]

@@ -11,7 +11,7 @@ from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState, Node, Unread
 from pawl.core.ports.observer import StatePart
-from pawl.core.ports.refresh import Reading, refresh, with_proxy_versions
+from pawl.core.ports.refresh import Reading, refresh, with_missing_nodes_error, with_proxy_versions
 from pawl.simulator.virtual import run_virtual
 from support.cluster_states import cluster
 
@@ -28,6 +28,7 @@ class Sources:
         self, node: Node | Exception | None = NEW.nodes[0], *, has_workers: bool = True
     ) -> None:
         self._node, self._has_workers = node, has_workers
+        self.fresh = NEW
         self.reads: list[tuple[object, ...]] = []
 
     def refresh(
@@ -60,7 +61,7 @@ class Sources:
         nodes: Collection[str] | None,
     ) -> Reading:
         self.reads.append(("parts", set(hosts), set(parts), nodes))
-        return Reading(NEW, parts, {host.name for host in NEW.hosts}.difference(hosts))
+        return Reading(self.fresh, parts, {host.name for host in NEW.hosts}.difference(hosts))
 
 
 def errors(state: ClusterState) -> set[str]:
@@ -155,3 +156,17 @@ def test_version_of_kube_proxy_comes_from_the_host_if_it_was_read(
 
 def test_nodes_that_pawl_does_not_upgrade_are_omitted() -> None:
     assert with_proxy_versions([replace(OLD.nodes[0], unmanaged_kind="virtual")], OLD.hosts) == ()
+
+
+def test_empty_list_of_nodes_is_unread_while_a_workers_kubelet_runs() -> None:
+    sources, empty = Sources(), replace(OLD, nodes=())
+    sources.fresh = replace(NEW, nodes=())
+    unread = sources.refresh(parts=["nodes"])
+    assert "nodes" in errors(unread)
+    assert with_missing_nodes_error(unread) == unread
+    assert "nodes" not in errors(sources.refresh(parts=["api"], state=empty))
+    assert with_missing_nodes_error(OLD) == OLD
+
+    stopped = replace(cluster(workers=1, control_plane_nodes=True), nodes=())
+    stopped = edits.installed(stopped, "worker-1", "kubelet", state="down")
+    assert with_missing_nodes_error(stopped) == stopped

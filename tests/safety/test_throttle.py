@@ -147,3 +147,13 @@ def test_wait_names_the_reason_for_a_reduced_limit() -> None:
     throttle.begin("a", PodStart(workload="a", since=0))
     throttle.slow_down("the API server is busy", 0)
     assert "(the API server is busy)" in str(throttle.start_blocker("b", 1, {}))
+
+
+def test_starts_before_a_slowdown_do_not_count_toward_the_recovery() -> None:
+    throttle = Throttle(4)
+    for number in range(MIN_BATCH):
+        if number == MIN_BATCH - 1:
+            throttle.slow_down("overload", 0.0)
+        throttle.begin("a", start(expected=1.0))
+        throttle.finish("a", 1.0)
+    assert throttle.allowed == 2

@@ -66,9 +66,9 @@ def stop_blocker(state: ClusterState, host: str) -> str | None:
     target = state.member(host)
     if target is None:
         return f"no etcd member is known on {host}."
-    own = health.assess(state, host, "etcd")
-    if len(voters) == 1 or own.status == "down":
+    if len(voters) == 1:
         return None
+    own = health.assess(state, host, "etcd")
     if not own.works:
         if not may_break_quorum(state, host):
             return None

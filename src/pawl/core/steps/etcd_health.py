@@ -7,6 +7,7 @@ new leader may lag by 100 entries, and a leadership transfer has failed if it ta
 from __future__ import annotations
 
 from collections.abc import Collection
+from contextlib import suppress
 from functools import partial
 
 from pawl.core.engine.context import Context, WaitTimeout
@@ -161,11 +162,9 @@ async def leave_leadership(ctx: Context, host: str, prefer: tuple[str, ...] = ()
                 return "etcd has no leader."
             return None if current.leader.host != host else f"etcd member {host} still leads."
 
-        try:
+        with suppress(WaitTimeout):
             await ctx.until(moved, seconds=MOVE_SECONDS, parts=ETCD)
             return
-        except WaitTimeout:
-            continue
     raise Temporary(
         f"etcd member {host} is still the leader after two transfers{_tried_suffix(tried)}, and "
         "pawl "

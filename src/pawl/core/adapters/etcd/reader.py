@@ -254,7 +254,7 @@ def _member(
         client_url=endpoint_result.url if endpoint_result else next(iter(entry.client_urls), ""),
         cluster_id=hex_id(status.header.cluster_id) if id_matches else "",
         peer_urls=entry.peer_urls,
-        version=parse_reported_version(status.version) if id_matches else None,
+        version=parse_reported_version(status.version),
         cluster_version=versions.cluster or None,
         storage_version=(versions.storage or status.storage_version or "") if id_matches else None,
         downgrade_target=status.downgrade.target if status.downgrade.enabled else "",
