@@ -191,8 +191,8 @@ def outage(state: ClusterState, role: GroupRole) -> ClusterState:
 class Driver:
     """Lists the group of the latest observation, and records the deletions that pass the gate."""
 
-    def __init__(self, ctx: Context, name: str) -> None:
-        self._ctx, self._name = ctx, name
+    def __init__(self, ctx: Context, name: str, cluster: SimCluster) -> None:
+        self._ctx, self._name, self.cluster = ctx, name, cluster
         self.cached: object = None
         """An outdated listing, which the driver returns until it is asked for a fresh one."""
         self.deleted: list[str] = []
@@ -228,7 +228,7 @@ async def repairing(role: GroupRole) -> AsyncIterator[tuple[Context, Driver, Rep
             disk=old.disk,
             etcd_cluster=ctx.state.members[0].cluster_id,
         )
-        driver = Driver(ctx, role)
+        driver = Driver(ctx, role, cluster)
         perform_as(ctx, action)
         with_short_timeouts(ctx)
         use(ctx, groups={role: driver})
@@ -690,3 +690,45 @@ async def test_kubelet_is_kept_while_the_quorum_needs_the_member_that_it_would_r
         with pytest.raises(StepFailed, match="the quorum depends on it"):
             await repair_component(action, ctx)
     assert starts(cluster) == []
+
+
+@virtual
+async def test_machine_is_kept_while_another_rollout_changes_its_group() -> None:
+    active = GroupProblem(kind="rollout-active", message="A refresh is running.", remedy="")
+    async with repairing("control-plane") as (ctx, driver, action):
+        show(ctx, group("control-plane", problems=(active,))(ctx.state))
+        with pytest.raises(StepFailed, match="A refresh is running"):
+            await repair_machine(action, ctx)
+        assert driver.deleted == []
+
+
+@virtual
+async def test_deletion_uses_the_published_template_and_is_recorded_before_the_wait() -> None:
+    selected = []
+    async with repairing("control-plane") as (ctx, driver, action):
+        perform_as(ctx, action, is_last=True)
+        use(ctx, templates=SimpleNamespace(select=lambda *choice: selected.append(choice)))
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(pause_after, ctx, 1.0)
+            with pytest.raises(Interrupted):
+                await repair_machine(action, ctx)
+        assert (selected, driver.deleted) == ([(action.group, action.target)], [action.machine])
+        assert ctx.has_reached("retiring")
+        assert "has no working machine" in repr(driver.cluster.journal.entries)
+
+
+@virtual
+async def test_new_api_server_receives_traffic_and_the_last_step_records_the_rollback() -> None:
+    async with repairing("control-plane") as (ctx, driver, action):
+        perform_as(ctx, action, is_last=True)
+        ctx.plan = replace(ctx.plan, origin=Origin(from_minor="1.37"))
+        serving = edit(edits.api_server, "cp-2", ready=True, version=action.target)
+        driver.afterward = [LAUNCHED, serving, edit(replace, balancer=())]
+        add = returning(StepFailed("cannot add cp-2"))
+        use(ctx, balancer=SimpleNamespace(members=returning(()), add=add))
+        with pytest.raises(StepFailed, match="cannot add cp-2"):
+            await repair_machine(action, ctx)
+
+        use(ctx, balancer=None)
+        await repair_machine(action, ctx)
+        assert any(name.endswith("1.37") for name in driver.cluster.world.records)
