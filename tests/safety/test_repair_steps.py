@@ -602,22 +602,32 @@ def crash(cluster: SimCluster, component: str, *versions: str) -> None:
     cluster.world.crash_loop(cluster.world.hosts["cp-2"], component)
 
 
-@pytest.mark.parametrize("can_restore", [True, False])
 @virtual
-async def test_failed_repair_restores_the_version_and_its_emulation(can_restore: bool) -> None:
+async def test_failed_restore_is_reported() -> None:
+    def fail(_: object) -> None:
+        raise StepFailed("the disk is full")
+
+    cluster = small(kubernetes=NEW)
+    async with repair_step(cluster, ROLL_BACK) as ctx:
+        crash(cluster, API, OLD, NEW)
+        cluster.world.on("before", "switch", f"cp-2/{API} to {NEW}", fail)
+        await ctx.sleep(15)
+        with pytest.raises(StepFailed, match=f"could not restore {API} {NEW} on cp-2: the disk"):
+            await repair_component(ROLL_BACK, ctx)
+
+
+@virtual
+async def test_failed_repair_restores_the_version_and_its_emulation() -> None:
     cluster = small(kubernetes=NEW)
     host = cluster.world.hosts["cp-2"]
     async with repair_step(cluster, ROLL_BACK) as ctx:
         host.flags[API] = before = flags.with_emulation(host.flags[API], "1.35")
         crash(cluster, API, OLD, NEW)
-        if not can_restore:
-            cluster.world.lost_images.add(("cp-2", API, NEW))
         await ctx.sleep(15)
         with pytest.raises(StepFailed, match="probably not the cause"):
             await repair_component(ROLL_BACK, ctx)
         assert (host.current[API], host.flags[API]) == (NEW, before)
         cluster.world.crashing.clear()
-        cluster.world.lost_images.clear()
         assert "Skipped" in await repair_component(ROLL_BACK, ctx)
         assert host.units[API].version == NEW
 

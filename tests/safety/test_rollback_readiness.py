@@ -31,7 +31,7 @@ from pawl.core.release_data.store import default_release_data
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.compat_sources import FixedObjects
 from support.sim.add_ons import CILIUM, with_add_ons
-from support.sim.drill import NEW, OLD, Drill
+from support.sim.drill import API, NEW, OLD, Drill
 from support.sim.harness import RUN, build_plan, run_plan, virtual
 from support.sim.rollback import FAST_POLICY
 
@@ -226,3 +226,18 @@ async def test_repair_reports_an_add_on_unless_the_rollback_reverts_it(was_upgra
     else:
         with pytest.raises(Refused, match="B005"):
             await planning
+
+
+@virtual
+async def test_api_that_fails_during_the_checks_is_one_finding() -> None:
+    drill = Drill(kubernetes=NEW, workers=1, workloads=False)
+
+    async def read() -> InventoryFacts:
+        drill.crash(API, "cp-1", "cp-2", "cp-3")
+        return InventoryFacts(unread=tuple(Unread(source=name, why="refused") for name in "abc"))
+
+    session: Any = drill.cluster.session()
+    session.inventory_source = lambda *_, **__: SimpleNamespace(read=read)
+    with pytest.raises(Refused, match="an API server failed during the checks") as refusal:
+        await find_rollback(session, RollbackRequest(kubernetes=OLD))
+    assert [each.code for each in refusal.value.blockers] == ["PAWL-B006"]

@@ -112,10 +112,10 @@ async def test_emulation_repairs_a_webhook_that_rejects_the_writes_of_pawl(
 async def test_kubelet_is_not_blamed_for_api_servers_that_crash_during_its_step() -> None:
     drill = await small_drill()
     drill.world.on("after", "stop", "worker-1/kubelet", lambda _: drill.crash(API, *CONTROL_PLANE))
-    assert await drill.pawl(ROLL_BACK) != 0
+    assert await drill.pawl(ROLL_BACK) == 0
     assert "fix the kubelet error" not in drill.out
-    assert drill.world.hosts["worker-1"].units["kubelet"].version == OLD
-    await follow_advice(drill, first_advice(drill.out), lambda: runs_everywhere(drill))
+    assert f"worker-1/kubelet to {NEW}" not in [change.target for change in drill.world.changes]
+    assert runs_everywhere(drill)
 
 
 @virtual
@@ -180,7 +180,8 @@ async def test_both_plans_of_a_repair_start_from_the_crashing_version() -> None:
     assert drill.out.count(f"Kubernetes {NEW} -> {OLD}") == 1
     assert f"repair of {API} {NEW} -> {OLD} on cp-1, cp-2, cp-3" in drill.out
     report = " ".join(drill.out.rpartition("For details")[2].split())
-    assert f"{API} on cp-3 recovered during the preceding repair" in report
+    assert f"{API} on cp-1" in report.partition("recovered during the preceding repair")[0]
+    assert "recovered during the preceding repair" in report
 
 
 @virtual

@@ -250,7 +250,7 @@ async def test_unrelated_fault_does_not_delay_the_repairs(layout: str) -> None:
     assert await drill.pawl(ROLL_BACK) == exit_codes.REFUSED
     assert drill.versions(SCHEDULER)[:2] == [OLD, OLD]
     assert drill.world.runs("worker-1", "kubelet")
-    assert await drill.pawl(f"{ROLL_BACK} --node worker-2") == 0
+    assert await drill.pawl(f"{ROLL_BACK} --node worker-2") == exit_codes.FINDINGS  # etcd is down
     assert drill.world.now - began < 180
     drill.restore_file(PEER_KEY, member)
     await drill.wait(300)

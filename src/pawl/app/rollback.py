@@ -37,7 +37,7 @@ from pawl.core.planning.rollback.advice import latest_change
 from pawl.core.planning.rollback.progress import PAUSED_BY_FAULT
 from pawl.core.planning.rollback.records import records_of
 from pawl.core.planning.rollback.target import RollbackRequest, previous_versions
-from pawl.core.rules import health
+from pawl.core.rules import health, outages
 from pawl.core.rules.excluded_workers import workers_of
 from pawl.core.rules.root_causes import with_diagnosis
 
@@ -224,7 +224,8 @@ def _unsettled_reason(cluster: Cluster, plan: Plan, state: ClusterState) -> str 
     for host in (it.host for it in _repairs(plan) if it.component == "kubelet"):
         for name in (*stacked.static_pods_of(host, state), "kubelet"):
             found = health.assess(state, host, name)
-            if not found.works and not repair.find_repairs(state, plan.target):
+            has_own_fault = found.is_crashing and not outages.lacks_dependency(state, host, name)
+            if not (found.works or has_own_fault):  # The new kubelet is still starting it.
                 return f"{found}."
     # A worker that failed during the outage is still Ready, and only NotReady ones are skipped.
     names = [w.node for w in workers_of(state) if w.problem and not w.is_dead]

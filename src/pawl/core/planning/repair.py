@@ -147,13 +147,15 @@ def _can_revert_kubelet(state: ClusterState, target: Target, host: Host) -> bool
 
 
 def _crashed_kubelets(state: ClusterState, target: Target) -> list[RepairComponent]:
-    """Return the repairs of the workers' kubelets or, while the API is down, of the kubelets whose
-    static pods cannot start."""
+    """Return the repairs of the workers' kubelets, and of the kubelets whose API server is down,
+    unless the API needs the etcd member that they would restart."""
     repairs = []
+    can_spare_member = not (state.has_api and quorum.restart_causes_outage(state))
     # A running etcd member may be needed for the quorum until the other members are back.
     for host in sorted(state.hosts, key=lambda h: h.component("etcd").state == "up"):
         if stacked.static_pods_of(host.name, state):
-            is_urgent = not state.has_api and outages.lacks_kubelet(state, host.name)
+            is_down = not health.works(state, host.name, API_SERVER)
+            is_urgent = is_down and can_spare_member and outages.lacks_kubelet(state, host.name)
         else:
             is_urgent = outages.has_crashed_kubelet(state, host.name)
         if is_urgent and _can_revert_kubelet(state, target, host):
@@ -165,7 +167,8 @@ def _crashed_kubelets(state: ClusterState, target: Target) -> list[RepairCompone
 
 
 def find_kubelet_repairs(state: ClusterState, target: Target) -> list[UpgradeNode]:
-    """Return the rollback of each crashing kubelet whose static pods are down while the API works.
+    """Return the rollback of each crashing kubelet with a static pod that is down and one that is
+    needed.
 
     This is the ordinary step, which takes the other static pods out of service first.
     """
