@@ -126,3 +126,8 @@ def test_stable_member_of_the_old_minor_version_shows_that_the_cluster_version_h
     state = edited(with_cluster_version(None), exited("cp-1"), exited("cp-2"))
     state = edits.installed(state, "cp-3", "etcd", running_version=version, since=TAKEN_AT - uptime)
     assert (old_binary_blocker(state, "3.6.14", "3.5.33") is None) is is_permitted
+
+
+def test_only_hosts_on_which_a_component_has_failed_are_listed() -> None:
+    stopped = edits.api_server(exited("cp-1", API)(STACKED), "cp-1", ready=False)
+    assert outages.failed_hosts(stopped, API) == ["cp-1"]
