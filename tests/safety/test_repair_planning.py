@@ -142,6 +142,7 @@ def test_outage_is_described_by_its_cause(changes: list[Edit], expected: str) ->
 
 
 def test_repair_leaves_out_the_skipped_hosts() -> None:
+    assert repair.find_repairs(edited(STATE, *WORKER_CRASHES), BACK, {"worker-1"}) == []
     found = repair.find_repairs(crash(API, 1, 2)(STATE), BACK, skipped_hosts={"cp-1"})
     assert [it.host for it in found] == ["cp-2"]
 

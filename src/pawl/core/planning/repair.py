@@ -7,7 +7,7 @@ the version skew policy do not delay its repair.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -76,8 +76,15 @@ def find_repairs(
             )
         )
         projected = repairs[-1].after(projected)
-    kubelets = [it for it in _crashed_kubelets(state, target) if it.host not in skipped_hosts]
-    return [*(repairs if is_needed else ()), *kubelets]
+    if not is_needed:
+        repairs = []
+    for host in _crashed_kubelets(state, target):
+        if host not in skipped_hosts:
+            source, version = state.installed(host, "kubelet").selected_version, target.kubernetes
+            repairs.append(
+                RepairComponent(host=host, component="kubelet", source=source, target=version)
+            )
+    return repairs
 
 
 def _places(state: ClusterState) -> list[tuple[str, str]]:
@@ -146,10 +153,9 @@ def _can_revert_kubelet(state: ClusterState, target: Target, host: Host) -> bool
     return is_crashing and can_version_help(state, host.name, "kubelet")
 
 
-def _crashed_kubelets(state: ClusterState, target: Target) -> list[RepairComponent]:
-    """Return the repairs of the workers' kubelets, and of the kubelets whose API server is down,
-    unless the API needs the etcd member that they would restart."""
-    repairs = []
+def _crashed_kubelets(state: ClusterState, target: Target) -> Iterator[str]:
+    """Yield the hosts whose kubelet is repaired over SSH: workers, and hosts whose API server is
+    down, unless the API needs the etcd member that their kubelet would restart."""
     can_spare_member = not (state.has_api and quorum.restart_causes_outage(state))
     # A running etcd member may be needed for the quorum until the other members are back.
     for host in sorted(state.hosts, key=lambda h: h.component("etcd").state == "up"):
@@ -159,11 +165,7 @@ def _crashed_kubelets(state: ClusterState, target: Target) -> list[RepairCompone
         else:
             is_urgent = outages.has_crashed_kubelet(state, host.name)
         if is_urgent and _can_revert_kubelet(state, target, host):
-            source, release = host.component("kubelet").selected_version, target.kubernetes
-            repairs.append(
-                RepairComponent(host=host.name, component="kubelet", source=source, target=release)
-            )
-    return repairs
+            yield host.name
 
 
 def find_kubelet_repairs(state: ClusterState, target: Target) -> list[UpgradeNode]:
