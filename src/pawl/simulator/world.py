@@ -432,7 +432,8 @@ class World:
             unit.state = "down"
 
     def _stopped_in_service(self, host: SimHost) -> None:
-        if host.units["kube-apiserver"].ready_at == NEVER:
+        unit = host.units["kube-apiserver"]
+        if unit.ready_at == NEVER or (unit.restarts and self.now < unit.ready_at):
             return  # It fails the load balancer's health check, so it has no traffic.
         entry = self.balancer.get(host.name) if self.has_balancer else None
         serving = [e for e in self.balancer.values() if e.admin == "ready"]

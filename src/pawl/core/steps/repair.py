@@ -199,7 +199,10 @@ async def _stop(action: RepairComponent, ctx: Context) -> None:
     if name == "kubelet" and ctx.ports.runtime.delivery(name) == "packages":
         await component.wait_for_package_manager(ctx, host)
     dependents = _dependents(action, ctx.state)
-    if API_SERVER in (name, *dependents) and health.works(ctx.state, host, API_SERVER):
+    # An unstable server that is starting can become ready, and receive traffic, at any moment.
+    is_starting = installed.state == "up" and installed.restarts >= health.CRASHES
+    may_serve = health.works(ctx.state, host, API_SERVER) or (is_starting and ctx.state.has_api)
+    if API_SERVER in (name, *dependents) and may_serve:
         with suppress(Unreachable):  # The gate still keeps the last serving API server.
             await api_server.drain(ctx, host)
     unchanged = HostRelease(component=name, version=installed.version, files={})
