@@ -89,7 +89,7 @@ def test_api_server_that_never_becomes_ready_is_rolled_back(cluster: Cluster) ->
     other = cluster.since("cp-2", "kube-apiserver")
     why = pawl.run(ok=(4,))
     assert f"kube-apiserver {BROKEN} on cp-1 did not become healthy: " in why
-    assert "API server cp-1 does not respond yet (" in why
+    assert "API server cp-1 does not respond (" in why
     assert f"kube-apiserver {OLD} is running again with the same data and is healthy" in why
     assert versions(cluster) == BEFORE
     assert cluster.since("cp-2", "kube-apiserver") == other

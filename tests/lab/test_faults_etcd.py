@@ -164,7 +164,7 @@ def test_host_reboots_during_the_upgrade(etcd_cluster: Cluster) -> None:
             "3.6.16",
             "exec sleep infinity",
             25,
-            r"etcd member {host} does not respond yet \(.*\)\. This did not change for 25 s\.",
+            r"etcd member {host} does not respond \(.*\).*\. This did not change for 25 s\.",
         ),
     ],
     ids=["crash-loops", "never-healthy"],

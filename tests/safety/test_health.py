@@ -98,7 +98,7 @@ LOOPING = {"state": "starting", "since": ago(1), "restarts": 2}
             "etcd",
             {},
             [CLOSED, DISCONNECTED],
-            "down: refuses connections, and the other members have lost contact with it",
+            "down: does not respond, and the other members have lost contact with it",
         ),
         ("etcd", {}, [NO_MEMBERS], "unknown: does not respond"),
         ("etcd", {}, [NO_MEMBERS, edit(replace, etcd_access=False)], "unknown: does not respond"),

@@ -99,14 +99,17 @@ async def test_any_reported_kubelet_version_yields_a_plan_or_a_refusal(
 @pytest.mark.parametrize("verified", ["192.0.2.1", ""])
 @virtual
 async def test_hook_runs_only_with_a_verified_address(verified: str) -> None:
+    def with_address(state: ClusterState) -> ClusterState:
+        hosts = tuple(replace(host, verified_address=verified) for host in state.hosts)
+        return replace(state, hosts=hosts)
+
     class Observer(SimObserver):
-        async def _observe_for(
-            self, seconds: float, reuse: Mapping[str, Host] | None = None
-        ) -> ClusterState:
-            state = await super()._observe_for(seconds, reuse)
-            return replace(
-                state, hosts=tuple(replace(h, verified_address=verified) for h in state.hosts)
-            )
+        def _snapshot(self, reuse: Mapping[str, Host] | None = None) -> ClusterState:
+            return with_address(super()._snapshot(reuse))
+
+        async def read_workers(self, state, names, *, full):
+            found = await super().read_workers(state, names, full=full)
+            return found and with_address(found)
 
     cluster = cluster_with(hook("check", "before_drain"))
     upgrade_plan = build_plan(cluster, prepare_node_upgrade(cluster))

@@ -66,7 +66,8 @@ async def test_etcd_binary_that_never_becomes_healthy_is_rolled_back() -> None:
     cluster.world.never_ready.add(("etcd", "3.6.14"))
     result = await run_plan(cluster, build_plan(cluster, ETCD))
     assert result.outcome == "failed"
-    assert "does not respond yet (connection refused). This did not change for 180 s." in result.why
+    assert "does not respond (connection refused), and the other members have lost" in result.why
+    assert "This did not change for 180 s." in result.why
     assert "is running again" in result.why
     assert versions(cluster)["etcd"] == {"3.5.33"}
     cluster.world.never_ready.clear()

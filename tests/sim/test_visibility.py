@@ -95,7 +95,7 @@ async def test_run_is_never_silent_for_more_than_15_seconds(output: str) -> None
     heartbeats = [
         line for line in (out.getvalue() + err.getvalue()).splitlines() if "still running" in line
     ]
-    assert any("does not respond yet (connection refused) (5" in line for line in heartbeats)
+    assert any("does not respond (connection refused) (5" in line for line in heartbeats)
     assert any("still running: etcd upgrade to 3.6.14 on etcd-" in line for line in heartbeats)
     if output == "json":
         assert all(json.loads(line)["event"] for line in out.getvalue().splitlines())
@@ -157,7 +157,7 @@ async def test_journal_shows_the_current_wait_or_change() -> None:
     assert "finished staging etcd 3.6.14 on etcd-1" in text
     assert ":  (" not in text, "an activity has no description"
     assert ": staging etcd 3.6.14 on etcd-1 (1 min 10 s)" in text
-    assert "does not respond yet (connection refused) (1 min 10 s)" in text
+    assert "does not respond (connection refused) (1 min 10 s)" in text
     assert current_activity(read_run_state(cluster.journal, result.run), 0.0) is None
 
 

@@ -214,7 +214,8 @@ def _outage_evidence(state: ClusterState, host: str, it: Installed) -> str | Non
         member = with_unlisted_members(state).member(host)
         # A member that drops packets may have a quorum on the other side of a partition.
         if member and member.endpoint == "closed" and member.is_connected is False:
-            return "refuses connections, and the other members have lost contact with it"
+            response = _describe_response(state, host, "etcd")
+            return f"{response}, and the other members have lost contact with it"
     elif it.component == API_SERVER:
         server, entry = state.api_server(host), state.balancer_member(host)
         response = _describe_response(state, host, API_SERVER)
