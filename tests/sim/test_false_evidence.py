@@ -64,7 +64,7 @@ SAMPLE = (
     "groups-rollback-balancer-empty-fault-start",
     "kubeadm-patch-nodes-empty-alone-start",
     "units-repair-watch-empty-fault-stopped",
-    "groups-patch-etcd-stale-fault-running",
+    "groups-upgrade-nodes-stale-fault-running",
 )
 """The cases that `make test` runs."""
 

@@ -140,8 +140,9 @@ def _rollback_abandons(
     """Return whether a rollback leaves out a worker that pawl cannot reach, regardless of the
     limits. A rollback may end an outage, so it cannot wait for such a worker."""
     host = state.host(worker.host)
-    # Without machine groups, pawl has no way to change a host that pawl.yaml omits.
-    is_unreachable = host.ssh_failed if host else not state.groups
+    # pawl has no way to change a host that pawl.yaml and the groups omit. A group's deleted machine
+    # can leave such a Node behind, which has no problem only while its replacement is unfinished.
+    is_unreachable = host.ssh_failed if host else bool(worker.problem) or not state.groups
     if not is_unreachable:
         return False
     if worker.is_dead:
