@@ -98,6 +98,11 @@ def test_manifest_is_the_only_evidence_without_a_client_for_the_runtime() -> Non
     assert (removed.state, removed.running_version) == ("down", "")
 
 
+def test_truncated_container_list_does_not_show_that_pods_are_down() -> None:
+    with pytest.raises(msgspec.DecodeError):
+        RuntimeState(base64.b64encode(b'{"containers": [{"sta').decode(), "")
+
+
 def test_invalid_creation_time_is_unknown() -> None:
     running: Any = container("RUNNING", 110)
     assert observed(runtime_with(running | {"createdAt": "yesterday"})).since == 0

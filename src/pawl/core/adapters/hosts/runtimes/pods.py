@@ -13,7 +13,7 @@ import binascii
 from collections.abc import Mapping
 from functools import lru_cache
 from importlib import resources
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -26,7 +26,6 @@ CRICTL_PRELUDE = resources.files("pawl.core.adapters.hosts").joinpath("crictl.sh
 """The prologue of every script that calls `crictl`."""
 RUNNING = "CONTAINER_RUNNING"
 EXITED = "CONTAINER_EXITED"
-_T = TypeVar("_T")
 _POD, _CONTAINER = "io.kubernetes.pod.name", "io.kubernetes.container.name"
 
 
@@ -66,13 +65,15 @@ class _Images(msgspec.Struct):
 
 
 class RuntimeState:
-    """The containers and images that the container runtime reported; empty if the query failed."""
+    """The containers and images that the container runtime reported."""
 
     def __init__(self, containers: str, images: str, *, queried: bool = True) -> None:
         """Decode base64-encoded crictl JSON. `queried` is false if the host has no CRI client."""
         self.queried = queried
-        self.containers = _decoded(containers, _Containers).containers
-        self.images = _decoded(images, _Images).images
+        self.containers: list[Container] = []
+        if containers:  # Unreadable output raises, because an empty list shows that pods are down.
+            self.containers = decode_json(base64.b64decode(containers), _Containers).containers
+        self.images = _decoded_images(images)
 
     def of(self, component: str, node: str) -> list[Container]:
         """Return the containers of a static pod, the newest first."""
@@ -100,11 +101,11 @@ class RuntimeState:
         return ""
 
 
-def _decoded(text: str, kind: type[_T]) -> _T:
+def _decoded_images(text: str) -> list[Image]:
     try:
-        return decode_json(base64.b64decode(text), kind)
+        return decode_json(base64.b64decode(text), _Images).images
     except (msgspec.DecodeError, binascii.Error):
-        return kind()
+        return []  # The running versions are then unknown.
 
 
 def facts_of(
