@@ -195,7 +195,10 @@ def test_brief_disk_stall_during_a_soak_is_not_a_regression(after: float) -> Non
 @pytest.mark.parametrize(
     ("noise", "why"),
     [
-        (lambda w: w.etcd.stalled.add("etcd-2"), "etcd member etcd-2 cannot serve a linearizable read."),
+        (
+            lambda w: w.etcd.stalled.add("etcd-2"),
+            "etcd member etcd-2 cannot serve a linearizable read.",
+        ),
         (lambda w: w.unready.add("cp-1"), "API server cp-1 is not ready"),
         (lambda w: w.silent.add("nodes"), "nodes could not be read"),
     ],
