@@ -29,6 +29,8 @@ ENTRIES_PER_SECOND = 150
 class Member:
     host: str
     member_id: str
+    fragmented_bytes: int = 0
+    """The additional size of its database, which a defragmentation frees."""
 
 
 @dataclass

@@ -228,7 +228,7 @@ def _member(world: World, host: str) -> EtcdMember:
         term=etcd.term,
         raft_index=etcd.index(),
         applied_index=etcd.applied(host),
-        db_size=20_000_000,
+        db_size=20_000_000 + member.fragmented_bytes,
         db_in_use=10_000_000,
         alarms=etcd.alarms,
     )

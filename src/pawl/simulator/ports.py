@@ -75,6 +75,7 @@ class SimEtcdPort(SimPort):
         world = await self._process.spend(3.0)
         if world.etcd.leader == host and len(world.etcd.members) > 1:
             world.violations.append(f"etcd member {host} was defragmented while it was the leader")
+        world.etcd.members[host].fragmented_bytes = 0
         world.changed("defragment", host)
 
     async def revision(self, host: str) -> MemberRevision:
