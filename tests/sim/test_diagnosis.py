@@ -176,3 +176,37 @@ async def test_refusal_after_a_repair_begins_with_the_unrelated_fault() -> None:
     refusal = d.out.rpartition("pawl: ")[2].strip().splitlines()
     assert cause in refusal[1]
     assert len(refusal) <= 15
+
+
+@pytest.mark.parametrize("earlier", ["", "3.5.33", "3.6.13"])
+@virtual
+async def test_rollback_is_advised_only_if_an_earlier_etcd_can_start(earlier: str) -> None:
+    d = Drill(kubernetes=NEW, etcd_version=earlier or "3.6.14", workers=1)
+    await d.upgrade("1.34.3", "--etcd 3.6.14")
+    d.crash("etcd", "cp-2")
+    await d.wait(100)
+    (cause,) = diagnose(d.cluster.state())
+    assert bool(cause.command) == (earlier == "3.6.13")
+    if cause.command:
+        assert await d.pawl(cause.command.removeprefix("pawl ")) == 0
+        assert "repair of etcd 3.6.14 -> 3.6.13 on cp-2" in d.out
+
+
+@pytest.mark.parametrize("lost", [1, 2, 3])
+@virtual
+async def test_lost_hosts_get_one_procedure_with_a_restore_if_quorum_is_gone(lost: int) -> None:
+    d = Drill(kubernetes=NEW, workers=1)
+    for name in CONTROL_PLANE[:lost]:
+        d.world.power_off(name)
+    await d.wait(100)
+    assert await d.pawl(f"rollback --to {OLD}") != 0
+    assert ("pawl etcd restore" in d.out) == (lost > 1)
+    assert ("etcdctl member remove" in d.out) == (lost == 1)
+    assert len(d.out.splitlines()) <= 15
+
+
+@virtual
+async def test_rollback_does_not_warn_about_the_release_that_it_leaves() -> None:
+    d = Drill(kubernetes=NEW, workers=1)
+    assert await d.pawl(f"rollback --to {OLD}") == 0
+    assert re.findall(r"PAWL-K011 +Kubernetes (\S+):", d.out) == [OLD]

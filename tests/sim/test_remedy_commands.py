@@ -6,6 +6,7 @@ addition is `--yes`, which stands for the operator's confirmation.
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -14,15 +15,15 @@ from typing import Any
 
 import pytest
 
+from pawl.cli.command_list import SUBCOMMANDS
 from pawl.core.model.findings import Code
 from pawl.core.model.kube.facts import AdmissionWebhook
 from pawl.core.model.version import Minor
 from pawl.core.release_data.store import default_release_data
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.world import World
-from support.fake_releases import release_server
+from support.fake_releases import release_server, write_binaries, write_checksum_files
 from support.paths import ROOT
-from support.sampling import sampled
 from support.sim.drill import API, NEW, OLD, Drill
 from support.sim.harness import Crash, virtual
 from support.sim.recovery import runs_everywhere, small_drill
@@ -42,22 +43,46 @@ async def stage(kubernetes: str = OLD, **shape: Any) -> Drill:
     return await small_drill(kubernetes, **({"workers": 1} | shape))
 
 
-async def interrupted(next_line: str) -> State:
-    """Kill pawl after it has stopped the first API server, and wait for its Lease to expire."""
+async def interrupted(
+    when: str, verb: str, target: str, to: str = PATCH, skipped: int = 0
+) -> Drill:
+    """Kill an upgrade at an operation, and wait for its Lease to expire. The first `skipped`
+    occurrences of the operation pass."""
+    passes = iter(range(skipped))
 
-    def kill(_: World) -> None:
-        raise Crash
+    def kill(world: World) -> None:
+        if next(passes, None) is None:
+            raise Crash
+        world.on(when, verb, target, kill)
 
     d = await stage()
-    d.world.on("after", "stop", f"cp-1/{API}", kill)
+    d.world.on(when, verb, target, kill)
     with pytest.raises(Crash):
-        await d.pawl(f"upgrade --to {PATCH} --etcd keep --yes")
+        await d.pawl(f"upgrade --to {to} --etcd keep --yes")
     await d.wait(20)
-    return d, next_line
+    return d
 
 
 async def stopped_api_server() -> State:
-    return await interrupted(PLAN_ETCD)
+    return await interrupted("after", "stop", f"cp-1/{API}"), PLAN_ETCD
+
+
+async def drained_api_server() -> State:
+    """Without the staged release, nothing on the host shows that pawl drained the server."""
+    d = await interrupted("after", "drain", "cp-1")
+    del d.world.hosts["cp-1"].staged[API][PATCH]
+    return d, PLAN_PATCH
+
+
+async def interrupted_finalization() -> State:
+    return await interrupted("before", "start", f"cp-1/{API}", NEW, skipped=1), PLAN
+
+
+async def too_old_kubelet() -> State:
+    d = await stage(**ONE_SERVER)
+    d.cluster.run_component(d.world.hosts["worker-1"], "kubelet", "1.30.5")
+    d.world.nodes["worker-1"].kubelet = "1.30.5"
+    return d, f"{PLAN} --only control-plane"
 
 
 async def unreadable_balancer() -> State:
@@ -79,9 +104,8 @@ def delete_epoch(d: Drill) -> None:
 
 async def fragmented_etcd() -> State:
     d = await stage()
-    for name, member in d.world.etcd.members.items():
+    for member in d.world.etcd.members.values():
         member.fragmented_bytes = 1_900_000_000
-        assert d.world.runs(name, "etcd")
     return d, PLAN_ETCD
 
 
@@ -105,9 +129,10 @@ async def older_controller() -> State:
     return d, PLAN_ETCD
 
 
-async def crashed_worker() -> State:
-    d = await stage(workers=5, **ONE_SERVER)
-    d.crash("kubelet", "worker-2")
+async def unreachable_worker() -> State:
+    d = await stage(workers=3, **ONE_SERVER)
+    d.settings["policy"]["limits"] = {"max_quarantined": 1}
+    d.world.power_off("worker-2")
     await d.wait(400)
     return d, PLAN_PATCH
 
@@ -130,14 +155,24 @@ async def etcd_too_old() -> State:
     return await stage(etcd_version=NEW_ETCD), "plan --only etcd --etcd 3.4.37"
 
 
-async def changed_policy() -> State:
-    """Approve a plan, and then require a longer soak."""
-    d = await stage(**ONE_SERVER)
-    assert await d.pawl(PLAN_PATCH) == 0
+async def changed_policy(etcd_version: str = "3.5.33") -> State:
+    """Approve a plan, and then lengthen the soak of etcd's minor version upgrades."""
+    d = await stage(etcd_version=etcd_version)
+    assert await d.pawl(PLAN_ETCD) == 0
     digest = planned_digest(d)
     assert await d.pawl(f"approve {digest}") == 0
-    d.settings["policy"]["soak"]["control_plane"] = 900
+    d.settings["policy"]["soak"]["etcd"] = 120
     return d, f"run {digest} --no-wait"
+
+
+async def full_disk_after_approval() -> State:
+    d, line = await changed_policy("3.6.13")
+    d.world.hosts["cp-1"].disk_free = 0
+    return d, line
+
+
+def free_disk(d: Drill) -> None:
+    d.world.hosts["cp-1"].disk_free = 50_000_000_000
 
 
 async def completed_upgrade() -> State:
@@ -170,12 +205,6 @@ async def untested_target() -> State:
     return d, f"plan --to {UNTESTED}.0 --etcd keep"
 
 
-async def release_notes() -> State:
-    d, line = await untested_target()
-    d.settings["findings"] = {}
-    return d, f"{line} --allow-untested"
-
-
 async def broken_webhook() -> State:
     d = await stage(NEW, workers=2, **ONE_SERVER)
     backend = Deployment("policy", "hook", 2, service=True, breaks_on="1.34")
@@ -206,7 +235,6 @@ def restore_worker(d: Drill) -> None:
 
 async def crashed_group() -> State:
     d = await stage(NEW, groups=("etcd", "control-plane", "worker"))
-    d.settings["etcd"]["endpoints"] = [m.client_url for m in d.cluster.state().members]
     d.crash(API, *d.world.groups["control-plane"].revisions)
     await d.wait(120)
     return d, f"rollback --to {OLD}"
@@ -264,12 +292,18 @@ CASES = [
     Case(Code.VERSION_SKEW, "upgrade", older_controller, runs(NEW)),
     Case(Code.COMPONENT_INTERRUPTED, "run", stopped_api_server, runs(PATCH)),
     Case(Code.COMPONENT_INTERRUPTED, "runs abort", stopped_api_server),
-    Case(Code.WORKER_SKIPPED, "status", crashed_worker, shows("on worker-2")),
+    Case(Code.TOO_FEW_API_SERVERS, "run", drained_api_server, runs(PATCH)),
+    Case(Code.TOO_FEW_API_SERVERS, "runs abort", drained_api_server),
+    Case(Code.UNSAFE_STEP, "run", interrupted_finalization, runs(NEW)),
+    Case(Code.UNSAFE_STEP, "runs abort", interrupted_finalization),
+    Case(Code.UNSAFE_STEP, "status", too_old_kubelet, shows("1.30.5")),
+    Case(Code.WORKER_SKIPPED, "status", unreachable_worker, shows("worker-2: could not be read")),
     Case(Code.LOCAL_DATA, "check waive", local_volume),
     Case(Code.INVALID_TARGET, "status", unknown_node, shows("worker-1")),
     Case(Code.NO_DOWNGRADE, "rollback", older_target, runs(OLD)),
     Case(Code.NO_DOWNGRADE, "plan", etcd_too_old, runs_etcd("3.5.")),
-    Case(Code.UNVERIFIED_PLAN, "plan", changed_policy, runs(PATCH)),
+    Case(Code.UNVERIFIED_PLAN, "plan", changed_policy, runs_etcd(NEW_ETCD)),
+    Case(Code.UNVERIFIED_PLAN, "run", full_disk_after_approval, runs_etcd(NEW_ETCD), free_disk),
     Case(Code.NO_ROLLBACK, "rollback", completed_upgrade, runs(OLD)),
     Case(Code.NO_ROLLBACK, "rollback", finalized_without_nodes, runs(OLD)),
     Case(Code.NO_ROLLBACK, "upgrade", newer_rollback_target, runs(PATCH)),
@@ -278,7 +312,9 @@ CASES = [
     Case(Code.TARGET_NOT_ALLOWED, "plan", untested_target, runs(f"{UNTESTED}.0")),
     Case(Code.DRAINS_MAY_FAIL, "rollback", broken_webhook, lambda d: not d.rejects_pods()),
     Case(Code.NODES_STAY_NEWER, "rollback", emulation_before_nodes, runs(OLD)),
-    Case(Code.NODES_STAY_NEWER, "upgrade", emulation_before_nodes, lambda d: d.serves() == ["1.34"]),
+    Case(
+        Code.NODES_STAY_NEWER, "upgrade", emulation_before_nodes, lambda d: d.serves() == ["1.34"]
+    ),
     Case(Code.ROLLBACK_SKIPS_WORKER, "rollback", lost_worker, runs(OLD), restore_worker),
     Case(Code.DELETION_WITHOUT_API, "check waive", crashed_group),
 ]
@@ -289,7 +325,7 @@ def printed_command(output: str, code: Code, command: str, option: str = "") -> 
     assert code in output, f"pawl did not report {code}"
     text = output[output.index(code) :]
     if command != "check waive":  # One command after all blockers waives them together.
-        text = re.split(rf"(?!{code})PAWL-[A-Z]\d\d\d", text)[0]
+        text = re.split(rf"\n +(?:-|warning|info) +(?!{code})PAWL-", text)[0]
     for quoted, own_line in re.findall(r"`pawl\s+([^`]+)`|(?m:^ +pawl (.+)$)", text):
         line = " ".join((quoted or own_line).split())
         if f"{line} ".startswith(f"{command} ") and option in line:
@@ -315,6 +351,7 @@ async def carry_out(d: Drill, line: str) -> None:
 
 
 BY_NAME = {case.name: case for case in CASES}
+assert len(BY_NAME) == len(CASES)
 
 
 @pytest.mark.parametrize("name", BY_NAME)
@@ -342,7 +379,8 @@ async def test_release_notes_can_be_downloaded_read_and_acknowledged(
     note = f"## Urgent Upgrade Notes\n\n- {WIDGETS} before upgrading."
     (tmp_path / f"CHANGELOG-{UNTESTED}.md").write_text(f"# v{UNTESTED}.0\n\n{note}\n")
     monkeypatch.setenv("PAWL_CACHE", str(tmp_path / "cache"))
-    d, line = await release_notes()
+    d, line = await untested_target()
+    d.settings["findings"], line = {}, f"{line} --allow-untested"
     await d.pawl(line)
     download = printed_command(d.out, Code.NOTES_UNREAD, "check changelog")
     with release_server(tmp_path) as url:
@@ -356,3 +394,103 @@ async def test_release_notes_can_be_downloaded_read_and_acknowledged(
     assert WIDGETS in d.out
     await carry_out(d, acknowledge)
     assert await d.pawl(line) == 0
+
+
+@virtual
+async def test_advisory_note_can_be_read() -> None:
+    d = await stage("1.31.4", **ONE_SERVER)
+    d.settings["findings"] = {}
+    await d.pawl(f"plan --to {OLD} --etcd keep")
+    (note, *_) = re.findall(rf"{Code.ADVISORY_NOTE} .*release note (\S+)", d.out)
+    await d.pawl(printed_command(d.out, Code.ADVISORY_NOTE, "check changelog"))
+    assert note in d.out
+
+
+def documented_command(code: Code, command: str) -> str:
+    """Return a command that only the findings reference names."""
+    return printed_command(f"{code} {code.text.remedy}", code, command)
+
+
+@virtual
+async def test_checksum_of_a_release_can_be_listed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PAWL_CACHE", str(tmp_path / "cache"))
+    write_binaries(tmp_path / "bin", ["etcd", "etcdctl", "etcdutl"], NEW_ETCD)
+    write_checksum_files(tmp_path / "bin")
+    d = await stage(**ONE_SERVER)
+    assert await d.pawl(f"artifact import {tmp_path / 'bin'} etcd {NEW_ETCD}") == 0
+    await carry_out(d, documented_command(Code.OTHER_BUILD, "artifact list"))
+    assert hashlib.sha256((tmp_path / "bin" / "etcd").read_bytes()).hexdigest() in d.out
+
+
+@virtual
+async def test_best_effort_rollback_lists_the_restore() -> None:
+    d = await stage(**ONE_SERVER)
+    await d.upgrade(NEW, "--etcd keep")
+    assert await d.pawl(documented_command(Code.BEST_EFFORT_ROLLBACK, "rollback")) == 0
+    assert Code.BEST_EFFORT_ROLLBACK in d.out
+    assert re.search(r"pawl rollback .*--restore ", d.out)
+
+
+OWN_TESTS = {
+    (Code.NOTES_UNREAD, "check changelog"),
+    (Code.URGENT_NOTE, "check changelog"),
+    (Code.ADVISORY_NOTE, "check changelog"),
+    (Code.OTHER_BUILD, "artifact list"),
+    (Code.BEST_EFFORT_ROLLBACK, "rollback"),
+}
+"""The commands that the tests above run outside the table."""
+
+SCAN = "conformance/check/test_scan_live.py::test_scan_reports_findings_and_unreadable_sources"
+EXCEPTIONS = {
+    # These commands log in to hosts, or read a Terraform state.
+    (Code.STATE_UNREAD, "config check"): "",
+    (Code.NO_UPGRADE_METHOD, "init"): "lab/test_init.py",
+    (Code.APPLY_UNCHECKED, "init"): "lab/test_immutable.py",
+    # It needs a signed release, or contacts the official download site.
+    (Code.BINARY_UNTESTED, "artifact fetch"): (
+        "unit/cli/test_artifact_command.py::test_fetch_tries_the_given_directory_first"
+    ),
+    # The simulator has no API clients or add-on images for these read-only commands to find.
+    (Code.REMOVED_APIS_SERVED, "check scan"): SCAN,
+    (Code.OLD_CLIENT_GO, "check scan"): SCAN,
+    (Code.NO_ADD_ON_PATH, "check inventory"): "unit/check/inventory/test_inventory.py",
+    # The remedy is kubeadm, and only mentions what still works.
+    (Code.RUNTIME_UNSUPPORTED, "check scan"): SCAN,
+    (Code.RUNTIME_UNSUPPORTED, "lint"): "unit/cli/test_command_line.py",
+    # If the simulator stops a component, the diagnosis replaces this finding.
+    (Code.NEEDS_COMPONENT, "status"): (
+        "sim/test_diagnosis.py::test_every_command_begins_with_the_cause_in_15_lines"
+    ),
+    # The state needs a forged journal.
+    (Code.UNVERIFIED_PLAN, "runs abort"): (
+        "sim/test_forged_plans.py::test_abort_of_a_forged_run_executes_none_of_its_steps"
+    ),
+}
+"""The commands that no case runs in the finding's state, with the closest test, if there is one."""
+
+
+def subcommand_of(command: str) -> str:
+    """Return "runs abort" for "pawl runs abort RUN"."""
+    _, name, *rest = command.split()
+    has_subcommands = name in (*SUBCOMMANDS, "artifact", "config", "etcd")
+    return f"{name} {rest[0]}" if has_subcommands and rest else name
+
+
+def test_every_command_in_the_catalog_has_a_case() -> None:
+    advised = {(code, subcommand_of(command)) for code in Code for command in code.commands}
+    tested = {(case.code, case.command) for case in CASES} | OWN_TESTS
+    assert advised - tested == set(EXCEPTIONS)
+    assert tested <= advised, "pawl prints a command that the catalog does not name"
+    for reference in filter(None, EXCEPTIONS.values()):
+        path, _, name = reference.partition("::")
+        assert f"def {name or 'test_'}" in (ROOT / "tests" / path).read_text()
+
+
+@pytest.mark.parametrize("code", [Code.OLD_CLIENT_GO, Code.NO_ADD_ON_PATH])
+@virtual
+async def test_checks_need_no_more_arguments_than_their_remedies_have(code: Code) -> None:
+    d = await stage(**ONE_SERVER)
+    (command,) = code.commands
+    assert await d.pawl(command.removeprefix("pawl ")) == 0

@@ -64,6 +64,9 @@ def _installations(draft: Draft, state: ClusterState) -> Iterator[tuple[str, str
                 old = state.installed(each.host, each.component).version
                 yield each.component, old, each.version
             elif draft.target.kubernetes and each.component.startswith("kube"):
+                # A rollback also restarts the release that it leaves, to emulate the target.
+                if draft.is_rollback and each.version != draft.target.kubernetes:
+                    continue
                 yield KUBERNETES, "", each.version
 
 

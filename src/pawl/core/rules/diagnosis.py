@@ -13,7 +13,9 @@ from pawl.core.model.durations import format_duration
 from pawl.core.model.facts.cluster import ClusterState, Installed, Unread
 from pawl.core.model.findings import Code, Finding
 from pawl.core.model.plural import abbreviate, counted
+from pawl.core.model.version import has_reached
 from pawl.core.rules import health, outages
+from pawl.core.rules.etcd_data import old_binary_blocker
 from pawl.core.rules.health import Health
 from pawl.core.rules.host_faults import (
     Fault,
@@ -250,6 +252,10 @@ def cause_of(
     elif all(each.works and _follows_edit(state, each) for each in all_health):
         version, reason = "may-be", "it has not crashed since a file was changed"
         remedy = "If that change was the fix, no action is needed."
+    elif component == "etcd" and not _has_earlier_etcd(state, worst.host):
+        remedy = "Fix that error, because pawl knows no earlier etcd release that can start."
+        if it.state == "down" and not it.pod:
+            remedy = f"Start etcd on {where}."
     elif it.state == "down" and not it.pod:
         remedy, command = f"Start {component} on {where}. If it fails, roll back:", ROLLBACK
     else:
@@ -267,6 +273,20 @@ def cause_of(
         command=command,
         path=fault.path if fault else "",
         is_outage=not all(each.works for each in all_health),
+    )
+
+
+def _has_earlier_etcd(state: ClusterState, host: str) -> bool:
+    """Return whether a rollback may find an earlier release that can read a member's data."""
+    it = state.installed(host, "etcd")
+    current = failing_version(it)
+    if not current:  # In a machine group, only the template's history has the versions.
+        return True
+    known = {*it.staged, *(other.component("etcd").version for other in state.hosts)}
+    return any(
+        has_reached(version, "", current) is False
+        and old_binary_blocker(state, current, version) is None
+        for version in known - {""}
     )
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.findings import Code, Finding, Subject, finding
@@ -23,14 +23,23 @@ def instructions(state: ClusterState, target: Target) -> Iterator[str]:
         options = Target(kubernetes=target.kubernetes, etcd=target.etcd).options
         yield f"The control plane is broken. To roll it back too:\n    pawl rollback {options}"
         return
+    lost = []
     for host in state.hosts:
         if host.ssh_failed and {"etcd", "control-plane"} & set(host.roles):
-            yield _lost_host(host, state)
+            if any(health.works(state, host.name, name) for name in ("etcd", health.API_SERVER)):
+                yield (
+                    f"{host.name} is running, but is unreachable over SSH. Restore SSH access to "
+                    "it."
+                )
+            else:
+                lost.append(host)
         elif host.ssh_failed and host.roles == ("worker",) and state.node_on(host.name):
             yield (
                 f"Restore SSH access to {host.name}, or power it off. pawl skips it once its node "
                 "is NotReady."
             )
+    if lost:
+        yield _lost_hosts(lost, state)
     if any(unread.source == "load balancer" for unread in state.unread):
         yield (
             "Restore pawl's access to the load balancer. Alternatively, replace `load_balancer` in "
@@ -71,25 +80,29 @@ def instructions(state: ClusterState, target: Target) -> Iterator[str]:
             )
 
 
-def _lost_host(host: Host, state: ClusterState) -> str:
-    name = host.name
-    if any(health.works(state, name, component) for component in ("etcd", health.API_SERVER)):
-        return f"{name} is running, but is unreachable over SSH. Restore SSH access to it."
-    member, node = state.member(name), state.node_on(name)
+def _lost_hosts(lost: Sequence[Host], state: ClusterState) -> str:
+    """Return the steps that remove control plane and etcd hosts that will not return."""
+    members = [member for host in lost if (member := state.member(host.name))]
+    nodes = [node.name for host in lost if (node := state.node_on(host.name))]
     steps = ["Power it off permanently, because it must not return with the new version."]
     has_quorum = health.has_proven_quorum(state)
-    if member and has_quorum:
+    for member in members if has_quorum else ():
         steps.append(f"On another member, run `etcdctl member remove {member.member_id}`.")
-    if node:
-        steps.append(f"Run `kubectl delete node {shlex.quote(node.name)}`.")
-    if "control-plane" in host.roles:
+    if nodes:
+        steps.append(f"Run `kubectl delete node {shlex.join(nodes)}`.")
+    if any("control-plane" in host.roles for host in lost):
         steps.append("Remove its backend from the API load balancer.")
     steps.append("Remove it from `hosts` in pawl.yaml.")
-    if member and not has_quorum:
+    # Without quorum, etcd lists no members, so the roles show whether a majority is left.
+    etcd_hosts = [host for host in state.hosts if "etcd" in host.roles]
+    lost_members = sum("etcd" in host.roles for host in lost)
+    if not has_quorum and (members or 2 * lost_members >= len(etcd_hosts) > 0):
         steps.append("etcd has no quorum, so restore a snapshot with `pawl etcd restore FILE`.")
     steps.append("Repeat this command, and add a new host after the rollback.")
     numbered = (f"    {number}. {step}" for number, step in enumerate(steps, 1))
-    summary = f"Bring {name} back, and repeat this command. If it is permanently lost:"
+    names = abbreviate([host.name for host in lost])
+    condition = "it is permanently lost" if len(lost) == 1 else "none can return, for each host"
+    summary = f"Bring {names} back, and repeat this command. If {condition}:"
     return "\n".join([summary, *numbered])
 
 
