@@ -1,12 +1,15 @@
-"""Measure the time from the command until the API serves again, after all API servers crash.
+"""Measure the time from the command until an API server of the previous version is ready.
 
     python bench/rescue.py                 # creates and upgrades a kubeadm lab
     python bench/rescue.py --lab NAME      # uses a lab that pawl has upgraded from 1.33 to 1.34
     python bench/rescue.py --simulated     # 3 and 300 workers, in virtual time
 
-The lab requires root. `pawl rollback` alternates with a script that edits the image in each static
-pod manifest over SSH. The script takes no snapshot and no lock, and verifies nothing. Both use
-the old image on the hosts.
+All API servers of the new version either crash at once, or flap: each is killed after 45 seconds.
+With flapping, the operator runs `pawl status`, then the command that it prints, and confirms it.
+
+The lab requires root. pawl alternates with the script of an operator who knows the cause, which
+edits the image in each static pod manifest over SSH. The script takes no snapshot and no lock, and
+verifies nothing. Both use the old image on the hosts.
 """
 
 from __future__ import annotations
@@ -16,9 +19,7 @@ import io
 import statistics
 import sys
 import tempfile
-import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, redirect_stdout
 from pathlib import Path
 
@@ -26,18 +27,18 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
 from lab.kubeadm.releases import by_kubeadm, default_etcd
 from lab.labs import open_lab
-from lab.probe import wait
 from pawl.simulator.virtual import run_virtual
 from support.lab.discovery import workstation
 from support.lab.fault_injection import Cluster
-from support.lab.health import wait_until_healthy
+from support.lab.incidents import api_recovery, repair_as_advised, timing
 from support.lab.machines import lab_spec
 from support.lab.pawl_process import Pawl
-from support.lab.rescue import CONTROL_PLANE, api_get, crashing
+from support.lab.rescue import CONTROL_PLANE, crashing, flapping, restore_version
 from support.sim.drill import API, Drill
 from support.versions import PREBUILT
 
 OLD, NEW = PREBUILT
+FAULTS = ("crash", "flap")
 REPAIR = ("rollback", "--to", OLD, "--only", "control-plane", "--yes")
 """pawl refuses to continue after the repair, because this selection excludes the newer nodes."""
 
@@ -47,39 +48,25 @@ def edit_manifests(cluster: Cluster) -> None:
         cluster.ssh(host, f"sed -i 's/:v{NEW}/:v{OLD}/' /etc/kubernetes/manifests/{API}.yaml")
 
 
-def measure(cluster: Cluster, repair: Callable[[], object]) -> float:
-    """Return the seconds until the load balancer serves again, and restore the new version."""
-    balancer = str(cluster.lab.spec.network.load_balancer)
-    with crashing(cluster, API, NEW, *CONTROL_PLANE), ThreadPoolExecutor() as threads:
-        start = time.monotonic()
-        command = threads.submit(repair)
-        wait("the API", lambda: bool(api_get(cluster, balancer, "/readyz")), interval=0.2)
-        seconds = time.monotonic() - start
-        command.result()
-    restore_new_version(cluster)
+def measure(cluster: Cluster, fault: str, repair: Callable[[], object]) -> dict[str, float]:
+    """Return the seconds until the first and until all API servers are repaired."""
+    restore_version(cluster, NEW)
+    broken = crashing(cluster, API, NEW, *CONTROL_PLANE) if fault == "crash" else flapping(cluster)
+    with broken, timing(**api_recovery(cluster, OLD)) as seconds:
+        repair()
     return seconds
 
 
-def restore_new_version(cluster: Cluster) -> None:
-    """Start the new version in pods with new UIDs, because a kubelet remembers a pod's back-off."""
-    annotate = rf"/ benchmark: /d; s/^  annotations:$/&\n    benchmark: t{time.time_ns()}/"
-    for host in CONTROL_PLANE:
-        script = f"{annotate}; s/:v{OLD}/:v{NEW}/"
-        cluster.ssh(host, f"sed -i '{script}' /etc/kubernetes/manifests/kube-*.yaml")
-    addresses = [str(cluster.lab.machine(host).address()) for host in CONTROL_PLANE]
-    wait(NEW, lambda: all(NEW in str(api_get(cluster, a, "/version")) for a in addresses))
-    wait_until_healthy(cluster.lab)
-
-
-def compare(cluster: Cluster, pawl: Pawl, pairs: int) -> None:
-    restore_new_version(cluster)
+def compare(cluster: Cluster, pawl: Pawl, fault: str, pairs: int) -> None:
+    repairs = {"crash": lambda: pawl(*REPAIR, ok=(2,)), "flap": lambda: repair_as_advised(pawl)}
     ratios = []
     for _ in range(pairs):
-        script = measure(cluster, lambda: edit_manifests(cluster))
-        ours = measure(cluster, lambda: pawl(*REPAIR, ok=(2,)))
-        ratios.append(ours / script)
-        print(f"script: {script:.1f} s, pawl: {ours:.1f} s, ratio: {ratios[-1]:.2f}", flush=True)
-    print(f"median ratio: {statistics.median(ratios):.2f}")
+        script = measure(cluster, fault, lambda: edit_manifests(cluster))
+        ours = measure(cluster, fault, repairs[fault])
+        ratios.append(ours["first"] / script["first"])
+        for name in ("first", "all"):
+            print(f"{fault}, {name}: script {script[name]:.1f} s, pawl {ours[name]:.1f} s")
+    print(f"{fault}: median ratio {statistics.median(ratios):.2f}", flush=True)
 
 
 async def simulate(workers: int) -> float:
@@ -98,6 +85,7 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--lab", help="name of an existing lab, which is not deleted")
+    parser.add_argument("--fault", choices=FAULTS, help="measure only this fault")
     parser.add_argument("--pairs", type=int, default=3)
     parser.add_argument("--simulated", action="store_true")
     args = parser.parse_args()
@@ -118,7 +106,8 @@ def main() -> None:
         if not args.lab:
             pawl.plan("--to", NEW, "--etcd", "keep")
             pawl.run()
-        compare(Cluster(lab, directory), pawl, args.pairs)
+        for fault in [args.fault] if args.fault else FAULTS:
+            compare(Cluster(lab, directory), pawl, fault, args.pairs)
 
 
 if __name__ == "__main__":

@@ -151,8 +151,9 @@ SHARDS = {
         newest=False,
     ),
     "rescue": Tier(
-        "Rollbacks that repair crashing API servers and controller managers, and a broken webhook",
-        exclusive_labs=_labs("rescue"),
+        "Rollbacks that repair crashing API servers and controller managers, a broken webhook, "
+        "and four incidents that are resolved with pawl's first advice",
+        exclusive_labs=_labs("rescue", "incidents"),
         artifacts="cluster",
         newest=False,
     ),

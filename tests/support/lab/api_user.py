@@ -71,6 +71,12 @@ class ApiUser:
             self._stop_writes.set()
             self._stop_reads.set()
 
+    def count_writes(self) -> tuple[int, int]:
+        """Return the number of acknowledged ConfigMaps, and how many of them are missing."""
+        created = set(self._created)  # The writer may continue during the read.
+        stored = json.load(self.request("GET", self._path))["items"]
+        return len(created), len(created - {item["metadata"]["name"] for item in stored})
+
     def _repeat(
         self, operation: Callable[[], None], seconds: float, stop: threading.Event
     ) -> threading.Thread:

@@ -5,40 +5,115 @@ from __future__ import annotations
 import json
 import ssl
 import threading
+import time
 from base64 import b64encode
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from http.client import HTTPSConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from lab.probe import wait
 from support.lab.fault_injection import Cluster
+from support.lab.health import wait_until_healthy
 
 CONTROL_PLANE = ("cp-1", "cp-2", "cp-3")
 WEBHOOKS = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations"
 TAG = "ctr -n k8s.io images tag --force"
+FLAP = """\
+# Ends each API server that is 45 s old, if its binary has the size in $1.
+while sleep 1; do
+  for pid in $(pidof kube-apiserver); do
+    [ "$(ps -o etimes= -p $pid)" -ge 45 ] || continue
+    [ "$(stat -Lc %s /proc/$pid/exe)" = "$1" ] && kill -9 $pid
+  done
+done
+"""
+
+
+def attempts(cluster: Cluster, host: str, component: str) -> int:
+    """Return the kubelet's restart count for the newest container of a static pod."""
+    listed = json.loads(cluster.ssh(host, f"crictl ps -a --name {component} -o json"))
+    return int(max(listed["containers"], key=lambda c: c["createdAt"])["metadata"]["attempt"])
+
+
+@contextmanager
+def until_restarted(
+    cluster: Cluster, component: str, hosts: Sequence[str], times: int = 3
+) -> Iterator[None]:
+    """After the block, wait until the kubelets have restarted a static pod that often."""
+    expected = {host: attempts(cluster, host, component) + times for host in hosts}
+    yield
+    wait(
+        f"restarts of {component}",
+        lambda: all(attempts(cluster, host, component) >= expected[host] for host in hosts),
+        interval=2,
+    )
+
+
+def kill(cluster: Cluster, host: str, component: str) -> None:
+    cluster.ssh(host, f"crictl ps -q --name {component} | xargs -r crictl stop --timeout 0")
 
 
 @contextmanager
 def crashing(cluster: Cluster, component: str, version: str, *hosts: str) -> Iterator[None]:
     """Put one version of a static pod into a crash loop, by giving its tag to another image."""
     image, saved = f"registry.k8s.io/{component}:v{version}", f"pawl.lab/saved:v{version}"
-
-    def attempts(host: str) -> int:
-        listed = json.loads(cluster.ssh(host, f"crictl ps -a --name {component} -o json"))
-        return int(max(listed["containers"], key=lambda c: c["createdAt"])["metadata"]["attempt"])
-
-    before = {host: attempts(host) for host in hosts}
-    for host in hosts:
-        other = f"registry.k8s.io/kube-scheduler:v{version}"
-        cluster.ssh(host, f"{TAG} {image} {saved} && {TAG} {other} {image}")
-        cluster.ssh(host, f"crictl ps -q --name {component} | xargs -r crictl stop --timeout 0")
-    try:
-        wait("a crash loop", lambda: all(attempts(h) >= before[h] + 3 for h in hosts), interval=3)
+    other = "kube-controller-manager" if component == "kube-scheduler" else "kube-scheduler"
+    with ExitStack() as undo:
+        with until_restarted(cluster, component, hosts):
+            for host in hosts:
+                cluster.ssh(host, f"{TAG} {image} {saved}")
+                undo.callback(cluster.ssh, host, f"{TAG} {saved} {image}")
+                cluster.ssh(host, f"{TAG} registry.k8s.io/{other}:v{version} {image}")
+                kill(cluster, host, component)
         yield
-    finally:
-        for host in hosts:
-            cluster.ssh(host, f"{TAG} {saved} {image}")
+
+
+@contextmanager
+def flapping(cluster: Cluster) -> Iterator[None]:
+    """Kill each API server of the current version once it is 45 seconds old.
+
+    The block begins when all of them are ready again after their second crash.
+    """
+    size = "$(stat -Lc %s /proc/$(pidof kube-apiserver)/exe)"
+    with ExitStack() as undo:
+        with until_restarted(cluster, "kube-apiserver", CONTROL_PLANE, times=2):
+            for host in CONTROL_PLANE:
+                cluster.write(host, "/root/flap.sh", FLAP)
+                cluster.ssh(host, f"systemd-run --collect --unit flap sh /root/flap.sh {size}")
+                undo.callback(cluster.ssh, host, "systemctl stop flap")
+                kill(cluster, host, "kube-apiserver")
+        wait("ready API servers", lambda: len(served_versions(cluster)) == len(CONTROL_PLANE))
+        yield
+
+
+def served_versions(cluster: Cluster) -> list[str]:
+    """Return the version of each API server that is ready."""
+    versions = []
+    for host in CONTROL_PLANE:
+        address = str(cluster.lab.machine(host).address())
+        if api_get(cluster, address, "/readyz") and (body := api_get(cluster, address, "/version")):
+            versions.append(json.loads(body)["gitVersion"].removeprefix("v"))
+    return versions
+
+
+def restore_version(cluster: Cluster, version: str) -> None:
+    """Start the API servers and controllers with a version, in pods that have never crashed.
+
+    A label gives each pod a new UID, because a kubelet remembers a pod's back-off.
+    """
+    label = rf"/ restored: /d; s/^  labels:$/&\n    restored: t{time.time_ns()}/"
+    script = f"{label}; /image: /s/:v1[.0-9]*$/:v{version}/"
+    for host in CONTROL_PLANE:
+        cluster.ssh(host, f"sed -i '{script}' /etc/kubernetes/manifests/kube-*.yaml")
+
+    def is_restored() -> bool:
+        if any(attempts(cluster, host, "kube-apiserver") for host in CONTROL_PLANE):
+            return False
+        return served_versions(cluster) == [version] * len(CONTROL_PLANE)
+
+    wait(version, is_restored, interval=2)
+    wait_until_healthy(cluster.lab)
 
 
 def api_get(cluster: Cluster, address: str, path: str) -> bytes | None:
