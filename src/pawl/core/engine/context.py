@@ -24,9 +24,10 @@ from pawl.core.engine.run_scope import RunScope
 from pawl.core.model import waivers
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.actions.action import Action
+from pawl.core.model.changes import UnannouncedChange
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import CheckExpired, ConfigError, StepFailed, Unreachable
-from pawl.core.model.events import AnyEvent, Milestone, Paused, Quarantined
+from pawl.core.model.events import AnyEvent, ChangeFound, Milestone, Paused, Quarantined
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.markers import OWNER_PREFIX
 from pawl.core.model.findings import Finding
@@ -354,6 +355,10 @@ class Context:
     def record(self, event: AnyEvent) -> None:
         """Write an event to the journal."""
         self._record.append(event)
+
+    def report_change(self, change: UnannouncedChange) -> None:
+        """Record a change that the plan did not announce, for the run's report and verdict."""
+        self.record(ChangeFound(step=self.step.id, change=change, **self.stamp()))
 
     async def poll(
         self,

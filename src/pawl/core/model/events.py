@@ -11,6 +11,7 @@ from typing import Literal, TypeVar
 
 import msgspec
 
+from pawl.core.model.changes import UnannouncedChange
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.names import OptionalVersion
 from pawl.core.model.outages import Baseline, Coverage, Outage, Recovery, Regression
@@ -312,6 +313,13 @@ class TerraformChecked(Detail, frozen=True, kw_only=True, tag="terraform-checked
     tasks: tuple[str, ...]
 
 
+class ChangeFound(Detail, frozen=True, kw_only=True, tag="unannounced-change"):
+    """After a step, an object or file differed from what the plan had announced."""
+
+    step: str
+    change: UnannouncedChange
+
+
 class ProxyRolloutStalled(Detail, frozen=True, kw_only=True, tag="kube-proxy-rollout-stalled"):
     """These NotReady nodes stall the kube-proxy rollout."""
 
@@ -415,6 +423,7 @@ AnyEvent = (
     | Drained
     | NodesLeftOut
     | TerraformChecked
+    | ChangeFound
     | ProxyRolloutStalled
     | NetworkTested
     | BaselineChanged
@@ -438,6 +447,12 @@ def outages(events: Iterable[Event]) -> list[Outage]:
     records = (event.outage for event in of_type(events, OutageChanged))
     latest = {(outage.started, outage.subject): outage for outage in records}
     return [latest[key] for key in sorted(latest)]
+
+
+def unannounced_changes(events: Iterable[Event]) -> list[UnannouncedChange]:
+    """Return the latest unannounced change that each step found in each object or file."""
+    latest = {(e.step, e.change.subject): e.change for e in of_type(events, ChangeFound)}
+    return list(latest.values())
 
 
 def recoveries(events: Iterable[Event]) -> list[Recovery]:

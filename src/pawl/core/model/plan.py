@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import shlex
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import Annotated, Literal, TypeVar
 
@@ -17,6 +18,7 @@ import msgspec
 from pawl import __version__
 from pawl.core.model.actions import AnyAction, Finalization, RepairMachine, StageBinaries
 from pawl.core.model.binaries import Binaries
+from pawl.core.model.changes import AnnouncedChange
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.effect_descriptions import STEP_TITLES
 from pawl.core.model.facts.cluster import ClusterState, Host, Node
@@ -337,6 +339,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """Like `api_downtime`, for the steps that affect only some clients."""
     kubespray_inventory: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """The YAML lines that Kubespray's inventory needs after the run, for display."""
+    changes: tuple[AnnouncedChange, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The objects and files that the steps change, with their diffs."""
     steps: tuple[Step, ...] = ()
     digest: str = ""
 
@@ -392,6 +396,15 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     def replaces_without_api(self) -> bool:
         """Return whether the plan is a repair that replaces machines without the Lease."""
         return self.is_repair and isinstance(self.steps[-1].action, RepairMachine)
+
+    def announcing(self, changes: Iterable[AnnouncedChange]) -> Plan:
+        """Return the plan with additional changes. Those without a diff are omitted."""
+        announced = (*(self.changes or ()), *(change for change in changes if change.diff))
+        return msgspec.structs.replace(self, changes=announced or msgspec.UNSET)
+
+    def changes_of(self, step_id: str) -> dict[str, tuple[str, ...]]:
+        """Return the announced diffs of one step, by object or file."""
+        return {c.subject: c.diff for c in self.changes or () if c.step == step_id}
 
     def with_digest(self) -> Plan:
         """Return the plan with its messages redacted and its digest filled in.

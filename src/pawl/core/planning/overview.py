@@ -62,6 +62,8 @@ def key_facts(plan: Plan, *, details: bool = False) -> list[tuple[str, str]]:
     updates = [s.action for s in plan.steps if isinstance(s.action, ApplyCrds)]
     if crds := [f"{len(a.names)} for {name_of(a.workload)} {a.new}" for a in updates]:
         facts.append(("CRD updates", ", ".join(crds)))
+    if plan.changes:
+        facts.append(("Changes", render.change_count(plan)))
     if plan.restarts:
         facts.append(("Restarts", f"per node, at most: {render.restart_counts(plan)}"))
     restarts = [s for s in plan.steps if s.phase == "control-plane" and _has_impact(s)]

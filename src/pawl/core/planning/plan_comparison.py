@@ -45,7 +45,8 @@ def _comparable(plan: Plan) -> Plan:
     comparisons below. `temporary_changes` depends on where pods run, and it only narrows what the
     drain itself finds necessary. `Slot.workloads` depends on replica counts, and it only lowers the
     concurrency that pawl.yaml allows. `rolling_restarts` and `downtime` also depend on where pods
-    run. Neither can override a PDB or a Deployment's strategy.
+    run. Neither can override a PDB or a Deployment's strategy. The steps compare `changes` with
+    the live objects themselves.
     """
     no_rollback = RollbackPath(name="", description="")
     steps = tuple(
@@ -88,6 +89,7 @@ def _comparable(plan: Plan) -> Plan:
         concurrency=(),
         probe_load=(),
         kubespray_inventory=UNSET,
+        changes=UNSET,
         binaries=(),
         steps=steps,
         digest="",

@@ -147,6 +147,8 @@ def summary(plan: Plan) -> list[str]:
     lines = [title(plan), f"{duration(plan)}."]
     if plan.restarts:
         lines.append(f"Maximum static pod restarts per control plane node: {restart_counts(plan)}.")
+    if plan.changes:
+        lines.append(f"Changes: {change_count(plan)}.")
     lines += added_settings(plan)
     if plan.api_outages:
         lines.append(f"API downtime: {api_downtime(plan)}.")
@@ -155,6 +157,24 @@ def summary(plan: Plan) -> list[str]:
     if plan.probe_load:
         lines.append(f"Test traffic: {single_line('; '.join(plan.probe_load))}.")
     return lines + approvals(plan)
+
+
+def change_count(plan: Plan) -> str:
+    """Count the objects and files that a plan changes, such as "3 objects and 1 file"."""
+    subjects = {(change.kind, change.subject) for change in plan.changes or ()}
+    counts = Counter(kind for kind, _ in subjects)
+    return " and ".join(counted(counts[kind], kind) for kind in ("object", "file") if counts[kind])
+
+
+def diffs(plan: Plan) -> list[str]:
+    """Return the diff of each announced change. Subjects with the same diff are listed together."""
+    subjects: dict[tuple[str, ...], list[str]] = {}
+    for change in plan.changes or ():
+        subjects.setdefault(change.diff, []).append(change.subject)
+    lines = []
+    for diff, names in subjects.items():
+        lines += [abbreviate(list(dict.fromkeys(names)), 5), *(f"  {line}" for line in diff)]
+    return [single_line(line) for line in lines]
 
 
 def added_settings(plan: Plan) -> list[str]:
@@ -412,6 +432,8 @@ def text(plan: Plan) -> str:
     if sources := prediction_sources(plan):
         lines += [sources]
     lines += review_sections(plan)
+    if plan.changes:
+        lines += ["", "Changes to objects and files", *(f"  {line}" for line in diffs(plan))]
     if plan.notes:
         lines += ["", "Urgent release notes", *(f"  {line}" for line in notes(plan))]
     if new := installs(plan):

@@ -15,6 +15,7 @@ from pawl.core.model.events import (
     ProxyRolloutStalled,
     Quarantined,
     of_type,
+    unannounced_changes,
 )
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code
@@ -132,6 +133,30 @@ def remaining_problems(
                 is_measured=False,
                 is_required=True,
             )
+
+
+def change_indicators(events: Sequence[AnyEvent]) -> Iterator[Indicator]:
+    """Yield an indicator for the unannounced changes that remain, and one for the restored ones."""
+    changes = unannounced_changes(events)
+    for name, is_restored in (("unannounced changes", False), ("restored changes", True)):
+        if subjects := sorted({c.subject for c in changes if c.is_restored == is_restored}):
+            title = "Reverted unannounced changes to" if is_restored else "Unannounced changes to"
+            yield Indicator(
+                name=name,
+                value=str(len(subjects)),
+                target="any" if is_restored else "0",
+                ok=is_restored,
+                description=f"{title} {abbreviate(subjects)}",
+            )
+
+
+def change_notes(events: Sequence[AnyEvent]) -> list[str]:
+    """Return the diff of each unannounced change."""
+    return [
+        f"{'Reverted' if change.is_restored else 'Unannounced'} change to {change.subject}: "
+        + "; ".join(line.strip() for line in change.diff)
+        for change in unannounced_changes(events)
+    ]
 
 
 def failed_checks(outcomes: Iterable[Outcome]) -> Iterator[Indicator]:

@@ -255,6 +255,7 @@ def build(
     packs, skipped = _packs(events), end_state.skipped_nodes(plan, run_events, after)
     if outcome == "done":
         availability += end_state.remaining_problems(run_events, skipped, applications)
+    availability += end_state.change_indicators(run_events)
     availability += end_state.failed_checks(packs)
     were_down = recoveries(run_events)
     recovery = end_state.recovery_indicator(were_down, started.at)
@@ -291,6 +292,7 @@ def build(
         measured=measured,
         notes=(
             *end_state.recovery_notes(were_down, started.at),
+            *end_state.change_notes(run_events),
             *inventory_notes,
             *pod_network_notes(run_events),
             *filter(None, [summarize_drains(drains)]),
