@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from typing import get_args
 
 from cyclopts import App, ArgumentCollection, Group, Parameter
 
@@ -29,7 +30,7 @@ def build() -> App:
         version=__version__,
         help="\n\n".join((*INTRO, *NOTES)),
         default_parameter=Parameter(show_default=format_default),
-        config=(_require_utf8, _remember_options),
+        config=(_require_utf8, _require_local_paths, _remember_options),
     )
     groups = {t: Group(t, sort_key=position) for position, t in enumerate(GROUPS)}
     for position, (group, name, path, _) in enumerate(COMMANDS):
@@ -50,6 +51,14 @@ def _require_utf8(_: App, __: tuple[str, ...], arguments: ArgumentCollection) ->
                 except UnicodeEncodeError as error:
                     why = "is not UTF-8. Set the terminal and LANG to UTF-8, or use ASCII only"
                     raise ConfigError(argument.name, [f"{token.value!a} {why}"]) from error
+
+
+def _require_local_paths(_: App, __: tuple[str, ...], arguments: ArgumentCollection) -> None:
+    """Reject a URL in place of a path, because s3://bucket would become the directory ./s3:."""
+    for argument in arguments:
+        is_path = Path in (argument.hint, *get_args(argument.hint))
+        if is_path and any("://" in token.value for token in argument.tokens):
+            raise ConfigError(argument.name, ["is a URL; use a local or mounted path"])
 
 
 def _remember_options(_: App, __: tuple[str, ...], arguments: ArgumentCollection) -> None:

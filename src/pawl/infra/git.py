@@ -49,7 +49,7 @@ class Git:
 
     def uncommitted(self, path: Path) -> tuple[str, ...]:
         """Return the files in this directory that differ from HEAD."""
-        args = ("--porcelain", "-z", "--no-renames", "--untracked-files=normal")
+        args = ("--porcelain", "-z", "--no-renames", "--untracked-files=all")
         lines = self._output("status", *args, "--", _absolute_path(path))
         return tuple(line[3:] for line in lines.split("\0") if line)
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from pawl.core.adapters.git_ignore import STATE_FILES, create_ignored
 from pawl.core.adapters.store import FileLock, SqliteJournal
 from pawl.core.engine.identity import holder_identity
 from pawl.core.model.errors import ConfigError
@@ -19,10 +20,15 @@ if TYPE_CHECKING:
     from pawl.postgres.database import Database
 
 
+def state_directory(config: Config) -> Path:
+    """Create a cluster's state directory unless it exists, and return it."""
+    return create_ignored(Path(config.state), STATE_FILES)
+
+
 def open_journal(config: Config) -> Journal:
     """Open a cluster's journal, in its local SQLite file or in a shared PostgreSQL database."""
     if not config.store:
-        return SqliteJournal(Path(config.state) / "journal.db")
+        return SqliteJournal(state_directory(config) / "journal.db")
     database = shared_database(config.store)
     from pawl.postgres.journal import PostgresJournal
 
@@ -31,7 +37,7 @@ def open_journal(config: Config) -> Journal:
 
 def create_lock(config: Config, journal: Journal) -> LocalLock:
     """Return the lock that allows one pawl process per cluster, locally or across runners."""
-    file = Path(config.state) / "lock"
+    file = state_directory(config) / "lock"
     if not config.store:
         return FileLock(file)
     from pawl.postgres.lock import PostgresLock
@@ -43,7 +49,7 @@ def create_prober(config: Config, kubeconfig: PinnedKubeconfig) -> Prober:
     """Return the prober that measures a cluster's availability with test requests."""
     from pawl.core.verify.prober.process import ProberProcess, directory
 
-    records_dir = directory(Path(config.state))
+    records_dir = directory(state_directory(config))
     if not config.store:
         return ProberProcess(config, records_dir, holder_identity(), kubeconfig)
     database = shared_database(config.store)

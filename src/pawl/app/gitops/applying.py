@@ -198,13 +198,14 @@ def require_merged(repository: Git, folder: Path, branch: str) -> Commit:
     """
     commit = repository.head()
     reasons = []
-    if modified := repository.uncommitted(folder):
+    # pawl adds its own files to a .gitignore, which does not affect the upgrade.
+    if modified := [n for n in repository.uncommitted(folder) if Path(n).name != ".gitignore"]:
         names = ", ".join(modified[:MAX_LISTED_FILES]) + (
             " …" if modified[MAX_LISTED_FILES:] else ""
         )
         reasons.append(
             f"{folder} differs from commit {commit.id[:12]} in {names}, and pawl applies only "
-            "merged changes. Add unrelated files, such as snapshots and keys, to .gitignore"
+            "merged changes. Add unrelated files to .gitignore"
         )
     is_on_branch = repository.is_merged_into(branch)
     if is_on_branch is None:

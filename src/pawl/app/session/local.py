@@ -36,11 +36,13 @@ class LocalSession:
         self.path = path
         self._stack, self._files = stack, files
 
-    @property
+    @cached_property
     def state_dir(self) -> Path:
         """Return the state directory, which contains this cluster's journal and the records of its
-        upgrade runs."""
-        return Path(self.config.state)
+        upgrade runs. It is created on first use."""
+        from pawl.app.factories.store import state_directory
+
+        return state_directory(self.config)
 
     def read_schedule(self) -> None:
         """Reload the maintenance windows and change freezes from disk into `config`."""

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from pawl.core.adapters.config.find import DEMO_HEADER
 from pawl.core.adapters.files import write_atomic
+from pawl.core.adapters.git_ignore import STATE_FILES, create_ignored
 from pawl.core.adapters.store import FileLock
 from pawl.core.model.errors import ConfigError
 from pawl.simulator.cluster import SimCluster
@@ -78,7 +79,7 @@ def create(directory: Path, cluster: DemoCluster, *, speed: float) -> None:
         )
         text = (DEMO_HEADER + CONFIG.format(cluster=CLUSTER, speed=speed, hosts=hosts)).encode()
         _remove_earlier_demo(config, state, text)
-        file = WorldFile(state, world)
+        file = WorldFile(create_ignored(state, STATE_FILES), world)
         file.kill_after_stop = cluster.kill_after_stop
         file.save()
         write_atomic(config, text, 0o644)

@@ -59,7 +59,7 @@ class SimulatedSession(Session):
             self.observer = self._connect(world).observer
             return
         # Runners that use a database share only the backup directory.
-        directory = Path(config.backup.directory) if config.store else self.state_dir
+        directory = Path(config.backup.directory if config.store else config.state)
         self._file = file = WorldFile(directory, World(created_at=0.0))
         file.load()
         self.observer = _ReloadingObserver(self._connect(file.world).process, file)

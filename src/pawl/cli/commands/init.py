@@ -17,6 +17,7 @@ from pawl.cli.options import SWITCH
 from pawl.core.adapters.config import access, draft, load_config, local_checks, login
 from pawl.core.adapters.config.semantics import resolve_path
 from pawl.core.adapters.files import write_atomic
+from pawl.core.adapters.git_ignore import CREDENTIALS, create_ignored
 from pawl.core.kubeconfig.context import current_context
 from pawl.core.kubeconfig.files import extract_context, kubeconfig_files
 from pawl.core.model.errors import ConfigError, Unreachable
@@ -388,7 +389,7 @@ def _discover_and_write(
     for path, text in certificate_files(
         base, config.get("etcd", {}), discovery.credentials, force=force
     ).items():
-        path.parent.mkdir(mode=0o700, exist_ok=True)
+        create_ignored(path.parent, CREDENTIALS)
         write_atomic(path, text.encode())
     _write(output, written)
     _print_summary(output, config, notes)
@@ -476,7 +477,7 @@ def _save_context(files: list[Path], context: str, output: Path, *, force: bool)
     content, path = extract_context(files, context), output.parent / "pki" / "kubeconfig"
     if path.exists() and path.read_bytes() != content and not force:
         raise ConfigError("pawl init", [f"{path}: {FOREIGN_FILE}"])
-    path.parent.mkdir(mode=0o700, exist_ok=True)
+    create_ignored(path.parent, CREDENTIALS)
     write_atomic(path, content)
     return path
 

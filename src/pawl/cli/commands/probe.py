@@ -14,6 +14,7 @@ from pawl.cli import exit_codes
 from pawl.cli.options import ConfigFile, Format, Output
 from pawl.cli.tabular import document
 from pawl.core.adapters.config import find_config, load_config
+from pawl.core.adapters.git_ignore import STATE_FILES, create_ignored
 from pawl.core.model import probe_records
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.config import Config
@@ -56,6 +57,7 @@ def start(
         )
     load_config(find_config(config))  # report credential errors here, not in the prober's log
     cluster, out_dir = _load_cluster(config)
+    create_ignored(Path(cluster.state), STATE_FILES)
     adopted = process.running(out_dir)
     handle = adopted or process.start(cluster, out_dir, max_hours)
     verb = "is already running" if adopted else "has started"

@@ -9,10 +9,11 @@ import asyncssh
 import pytest
 import yaml
 
-from pawl.core.adapters.config import find_config, load_config
+from pawl.core.adapters.config import find_config, load_config, structure
 from pawl.core.adapters.kube import KubeClient
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.balancing import DEFAULT_TIMING
+from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.pace import Pace
 from support.pki import Authority, credentials
@@ -447,3 +448,30 @@ def test_invalid_add_on_versions_are_reported(
     assert load(valid_config, tmp_path).add_ons[0].versions
     valid_config["add_ons"] = [{**add_on, "versions": versions}]
     assert error in " ".join(problems(valid_config, tmp_path))
+
+
+def test_every_local_path_setting_rejects_a_url(tmp_path: Path) -> None:
+    def with_url(hint: Any) -> Any:
+        if section := structure.section_of(hint):
+            hints = get_type_hints(section, include_extras=True)
+            return {name: value for name, each in hints.items() if (value := with_url(each))}
+        if item := structure.item_of(hint):
+            return [value] if (value := with_url(item)) else None
+        return "s3://user:hunter2@bucket/etcd" if structure.local_path_kind(hint) else None
+
+    data = with_url(Config)
+    settings = {where for where, _, _ in structure.local_paths(data, Config)}
+    found = problems(data, tmp_path)
+    assert {"state", "backup.directory", "groups[0].terraform.var_files[0]"} < settings
+    assert {problem.partition(":")[0] for problem in found if "is a URL" in problem} == settings
+    assert "hunter2" not in str(found)
+
+
+@pytest.mark.parametrize("given", ["nas:/etcd", "ops@nas:etcd", "file:///srv", "$HOME/etcd"])
+def test_remote_path_is_rejected_unless_it_is_marked_as_local(
+    valid_config: dict[str, Any], tmp_path: Path, given: str
+) -> None:
+    (problem,) = problems(valid_config | {"backup": {"directory": given}}, tmp_path)
+    assert problem.startswith("backup.directory: ")
+    config = load(valid_config | {"backup": {"directory": f"./{given}"}}, tmp_path)
+    assert config.backup.directory == str(tmp_path / given)

@@ -9,6 +9,7 @@ import msgspec
 
 from pawl.core.adapters.config import access, local_checks, semantics, structure
 from pawl.core.adapters.config.renamed import check_name
+from pawl.core.adapters.git_ignore import ignore_existing
 from pawl.core.adapters.yaml_file import invalid_values_as_errors, read
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.config import Config
@@ -17,7 +18,7 @@ from pawl.core.verify.analysis.checks import effective_checks
 
 
 def load_config(path: Path, *, offline: bool = False) -> Config:
-    """Load and validate a pawl.yaml.
+    """Load and validate a pawl.yaml, and hide the cluster's existing secret files from Git.
 
     Args:
         path: The configuration file.
@@ -29,6 +30,7 @@ def load_config(path: Path, *, offline: bool = False) -> Config:
     with invalid_values_as_errors(path):
         config = parse_config(read(path), path, offline=offline)
         check_name(config, path)
+    ignore_existing(config, path)
     return config
 
 
@@ -63,10 +65,11 @@ def _with_absolute_paths(config: Config, base: Path) -> Config:
         for name in ("packages", "containerd_packages")
         if (location := getattr(config.artifacts, name)) and not semantics.is_url(location)
     }
+    state = config.state.replace("{cluster}", config.cluster)
     config = structure.map_local_paths(config, Config, absolute)
     return msgspec.structs.replace(
         config,
-        state=absolute(config.state.replace("{cluster}", config.cluster)),
+        state=absolute(state),
         layout=config.layout.for_cluster(config.cluster),
         artifacts=msgspec.structs.replace(config.artifacts, **repositories),
     )

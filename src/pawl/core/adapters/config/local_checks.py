@@ -15,7 +15,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from pawl.core.adapters.config import credentials
-from pawl.core.adapters.config.semantics import as_list, resolve_path, section
+from pawl.core.adapters.config.semantics import REMOTE_PATH, as_list, resolve_path, section
 from pawl.core.adapters.config.structure import local_paths
 from pawl.core.model.endpoints import is_ip
 from pawl.core.model.settings.config import Config
@@ -30,7 +30,7 @@ def problems_of(data: Mapping[str, Any], base: Path) -> list[str]:
 
 def _file_problems(data: Mapping[str, Any], base: Path) -> Iterator[str]:
     for where, given, kind in local_paths(data, Config):
-        if kind not in ("access", "secret"):
+        if kind not in ("access", "secret") or REMOTE_PATH.match(given):
             continue
         path = resolve_path(base, given)
         try:

@@ -36,6 +36,8 @@ _PRIVATE = tuple(
 )
 """Private networks (RFC 1918) and the benchmarking range that test clusters use (RFC 2544)."""
 _WORKLOAD = re.compile(r"[a-z0-9-]+/(DaemonSet|Deployment|StatefulSet|Pod)/[a-z0-9][a-z0-9.-]*")
+REMOTE_PATH = re.compile(r"[^/]*:")
+"""Matches URLs, and the paths of scp, NFS and rclone, such as `nas:/backups`."""
 
 
 def resolve_path(base: Path, given: str) -> Path:
@@ -55,7 +57,7 @@ def problems_of(data: Mapping[str, Any], base: Path) -> list[str]:
         *_cluster_problems(data.get("cluster")),
         *_store_problems(data.get("store")),
         *_host_problems(hosts),
-        *_missing_file_problems(data, base),
+        *_path_problems(data, base),
         *_ssh_problems(section(data, "ssh"), hosts),
         *_api_problems(section(data, "api")),
         *_load_balancer_problems(data, hosts),
@@ -123,9 +125,17 @@ def _host_problems(hosts: list[Mapping[str, Any]]) -> Iterator[str]:
             yield f"hosts[{index}].roles: is empty; pawl never changes a host that has no role"
 
 
-def _missing_file_problems(data: Mapping[str, Any], base: Path) -> Iterator[str]:
+def _path_problems(data: Mapping[str, Any], base: Path) -> Iterator[str]:
     for location, given, kind in local_paths(data, Config):
-        if kind == "file" and not (path := resolve_path(base, given)).is_file():
+        if REMOTE_PATH.match(given):
+            # A URL can contain a password, so the message does not repeat it.
+            yield (
+                f"{location}: is a URL or a remote path, but pawl uses only local paths here; "
+                "use a local or mounted path. If its name contains `:`, start it with `./`"
+            )
+        elif given.startswith("$"):
+            yield f"{location}: pawl does not expand variables; write the path, or use `~`"
+        elif kind == "file" and not (path := resolve_path(base, given)).is_file():
             yield f"{location}: no file at {path}; correct the path"
 
 

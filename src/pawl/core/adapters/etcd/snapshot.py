@@ -9,6 +9,7 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
+from pawl.core.adapters.git_ignore import SNAPSHOTS, create_ignored
 from pawl.core.model.errors import Refused, StepFailed, Unreachable
 from pawl.core.ports.etcd import Snapshot
 
@@ -33,6 +34,7 @@ class SnapshotWriter:
         self._partial = directory / f".{prefix}.partial"
         with self._disk_errors():
             directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+            create_ignored(directory, SNAPSHOTS)
             self._file = os.open(self._partial, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
         self._open = True
         self._file_hash, self._content_hash = hashlib.sha256(), hashlib.sha256()

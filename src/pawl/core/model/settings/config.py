@@ -127,7 +127,7 @@ class Config(Section, frozen=True, kw_only=True):
     """Your class that injects the faults of chaos experiments, as `module:Class`. Its constructor
     receives the configuration, and `inject_fault(check)` returns an async context manager."""
     simulator: SimulatorConfig | None = None
-    state: str = ".pawl/{cluster}"
+    state: LocalPath = ".pawl/{cluster}"
     """Directory for the journal and evidence files (mode 0700). `{cluster}` expands to the cluster
     name, so that several clusters can share a parent directory."""
     store: str = ""

@@ -105,7 +105,7 @@ async def test_snapshot_is_complete_and_private(port: GatewayEtcd, tmp_path: Pat
     snapshot = await port.snapshot("etcd-2", tmp_path / "backups", "shop")
     assert stat.S_IMODE(snapshot.path.stat().st_mode) == 0o600
     assert snapshot.path.stat().st_size == snapshot.size
-    assert [p.name for p in snapshot.path.parent.iterdir()] == [snapshot.path.name]
+    assert {p.name for p in snapshot.path.parent.iterdir()} == {".gitignore", snapshot.path.name}
     assert snapshot.path.name == f"shop-etcd-2-{snapshot.revision}.db"
 
 
@@ -121,7 +121,7 @@ async def test_snapshot_never_overwrites_a_file(port: GatewayEtcd, tmp_path: Pat
     second = await port.snapshot("etcd-1", tmp_path / "backups", "../../shop")
     assert first.path != second.path
     assert first.path.parent == second.path.parent == tmp_path / "backups"
-    assert len(list(first.path.parent.iterdir())) == 2
+    assert len(list(first.path.parent.glob("*.db"))) == 2
 
 
 async def test_snapshot_is_deleted_only_if_its_checksum_matches(
@@ -145,7 +145,7 @@ async def test_full_local_disk_is_not_reported_as_an_etcd_error(
             await port.snapshot("etcd-1", tmp_path, "shop")
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
-    assert list(tmp_path.iterdir()) == []
+    assert [path.name for path in tmp_path.iterdir()] == [".gitignore"]
 
 
 async def test_hashes_at_one_revision_are_equal(port: GatewayEtcd) -> None:
