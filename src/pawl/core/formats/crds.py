@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any
+
+from pawl.core.formats.pruning import PRESERVE, Schema, keeps_everything
 
 Crd = dict[str, Any]
 KIND = "CustomResourceDefinition"
@@ -33,7 +34,7 @@ def lost_versions(live: Crd, new: Crd) -> tuple[str, ...]:
 
 def skip_reason(live: Crd, new: Crd, release: str) -> str | None:
     """Return why a release must not overwrite a CRD, or None. Many charts bundle the CRDs of other
-    projects, and an older schema would prune fields from existing objects."""
+    projects."""
     if (owner := helm_release(live)) not in ("", release):
         return f"Helm release {owner} manages it"
     keys = {*_annotations(live), *(live["metadata"].get("labels") or ())}
@@ -41,10 +42,31 @@ def skip_reason(live: Crd, new: Crd, release: str) -> str | None:
         return "Argo CD or Flux manages it"
     if _annotations(live).get(_CHANNEL) != _annotations(new).get(_CHANNEL):
         return "the cluster uses another Gateway API release channel"
-    shared = {name: version for name, version in _versions(live).items() if name in _versions(new)}
-    if set(_fields(_versions(new))) < set(_fields(shared)):
-        return "the chart's copy has fewer fields, and may be older"
     return None
+
+
+def narrowed_schemas(live: Crd, new: Crd) -> dict[str, list[tuple[Schema, Schema]]]:
+    """Return the (old, new) schemas that could prune an object, by the version to read it in."""
+    # An update keeps the settings that the new CRD omits.
+    new = new | {"spec": live["spec"] | new["spec"]}
+    before, after, storage = _schemas(live), _schemas(new), _storage(live)
+    served = [name for name, version in _versions(live).items() if version.get("served")]
+    changes = [(name, name) for name in served]
+    # Without a webhook, the same fields are stored under the schema of another version.
+    if served and (new["spec"].get("conversion") or {}).get("strategy") != "Webhook":
+        sources = [storage] if storage in served else served
+        changes += [(name, target) for name in sources for target in (storage, _storage(new))]
+    found: dict[str, list[tuple[Schema, Schema]]] = {}
+    for source, target in dict.fromkeys(changes):
+        if target in after and not keeps_everything(before[source], after[target]):
+            found.setdefault(source, []).append((before[source], after[target]))
+    return found
+
+
+def has_all_fields(live: Crd, new: Crd) -> bool:
+    """Return whether the cluster's CRD has each field of the new one, in their common versions."""
+    before, after = _schemas(live), _schemas(new)
+    return all(keeps_everything(after[name], before[name]) for name in before.keys() & after.keys())
 
 
 def with_existing_versions(live: Crd, new: Crd) -> Crd:
@@ -82,13 +104,17 @@ def _versions(crd: Crd) -> dict[str, dict[str, Any]]:
     return {version["name"]: {"storage": False} | version for version in crd["spec"]["versions"]}
 
 
-def _fields(node: object, path: str = "") -> Iterator[str]:
-    """Yield the path of each field that the schemas in a document define."""
-    if isinstance(node, dict):
-        for key, child in node.items():
-            if path.endswith("/properties"):
-                yield f"{path}/{key}"
-            yield from _fields(child, f"{path}/{key}")
+def _storage(crd: Crd) -> str:
+    return next((name for name, version in _versions(crd).items() if version["storage"]), "")
+
+
+def _schemas(crd: Crd) -> dict[str, Schema]:
+    if crd["spec"].get("preserveUnknownFields"):  # the default of apiextensions.k8s.io/v1beta1
+        return {name: {PRESERVE: True} for name in _versions(crd)}
+    return {
+        name: (version.get("schema") or {}).get("openAPIV3Schema") or {}
+        for name, version in _versions(crd).items()
+    }
 
 
 def _without_defaults(node: object) -> object:

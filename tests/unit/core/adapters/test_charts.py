@@ -61,18 +61,15 @@ def test_helms_reason_omits_secret_values() -> None:
 
 
 @pytest.mark.parametrize(
-    ("fields", "annotations", "expected"),
+    ("annotations", "expected"),
     [
-        ("a b c", {}, "fewer fields"),
-        ("a", {"meta.helm.sh/release-name": "other"}, "other manages it"),
-        ("a", {"argocd.argoproj.io/tracking-id": "x"}, "Argo CD"),
-        ("a", {"gateway.networking.k8s.io/channel": "experimental"}, "channel"),
+        ({"meta.helm.sh/release-name": "other"}, "other manages it"),
+        ({"argocd.argoproj.io/tracking-id": "x"}, "Argo CD"),
+        ({"gateway.networking.k8s.io/channel": "experimental"}, "channel"),
     ],
 )
-def test_newer_or_foreign_crd_is_not_overwritten(
-    fields: str, annotations: dict[str, str], expected: str
-) -> None:
-    live, new = crd("Widget", fields=fields), crd("Widget", fields="a b")
+def test_foreign_crd_is_not_overwritten(annotations: dict[str, str], expected: str) -> None:
+    live, new = crd("Widget", fields="a"), crd("Widget", fields="a b")
     live["metadata"]["annotations"] = annotations
     assert expected in (crds.skip_reason(live, new, "default/demo") or "")
     assert crds.skip_reason(crd("Widget", fields="a"), new, "default/demo") is None

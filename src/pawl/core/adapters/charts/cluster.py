@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from itertools import product
 from typing import Any
 
 from anyio import to_thread
@@ -11,14 +12,16 @@ from anyio import to_thread
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.helm_manifests import object_names, objects_of
 from pawl.core.adapters.kube.paths import object_path, segment
-from pawl.core.formats import crds
+from pawl.core.formats import crds, pruning
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.kube.kinds import PATHS
+from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.version import release_prefix
 
 CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 DATA_KINDS = (crds.KIND, "Namespace", "PersistentVolume", "PersistentVolumeClaim")
 """The kinds whose deletion also deletes data."""
+MAX_NAMED_FIELDS = 20
 _API = re.compile(r"\w[\w./-]*")
 _Object = dict[str, Any]
 
@@ -46,6 +49,26 @@ async def find_crd(client: KubeClient, name: str) -> crds.Crd | None:
     return await client.find(f"{CRDS}/{segment(name)}", _Object)
 
 
+async def describe_pruning(client: KubeClient, live: crds.Crd, new: crds.Crd) -> str | None:
+    """Return the fields that a new CRD would delete and the objects that have them, or None.
+
+    Raises `PawlError` if the objects cannot be listed.
+    """
+    spec, fields, names = live["spec"], set[str](), set[str]()
+    for version, schemas in crds.narrowed_schemas(live, new).items():
+        path = "/".join(["/apis", *map(segment, (spec["group"], version, spec["names"]["plural"]))])
+        async for page in client.pages(path, _Object):
+            for item, (before, after) in product(page, schemas):
+                if pruned := pruning.pruned_fields(item, before, after):
+                    fields |= pruned
+                    meta = item["metadata"]
+                    names.add("/".join(filter(None, (meta.get("namespace"), meta["name"]))))
+    if not fields:
+        return None
+    objects = f"{counted(len(names), 'object')} ({abbreviate(sorted(names))})"
+    return f"{abbreviate(sorted(fields), MAX_NAMED_FIELDS)} from {objects}"
+
+
 async def apply_crds(client: KubeClient, release: str, definitions: Sequence[crds.Crd]) -> None:
     """Create or update CRDs, after the API server has accepted all of them in a dry run.
 
@@ -68,6 +91,7 @@ async def apply_crds(client: KubeClient, release: str, definitions: Sequence[crd
             continue
         if reason := crds.skip_reason(live, new, release):
             raise StepFailed(f"cannot update CRD {name}, because {reason}. Create a new plan.")
+        await _require_stored_fields(client, live, new)
         metadata["resourceVersion"] = live["metadata"]["resourceVersion"]
         body = {"metadata": metadata, "spec": _spec_patch(merged["spec"], live["spec"])}
         requests.append(("PATCH", f"{CRDS}/{segment(name)}", body))
@@ -109,14 +133,24 @@ def _require_stored_versions(live: crds.Crd, new: crds.Crd) -> None:
         )
 
 
+async def _require_stored_fields(client: KubeClient, live: crds.Crd, new: crds.Crd) -> None:
+    if pruned := await describe_pruning(client, live, crds.with_existing_versions(live, new)):
+        raise StepFailed(
+            f"the chart's CRD {new['metadata']['name']} would delete {pruned}. Migrate or remove "
+            "these fields, then run `pawl run`."
+        )
+
+
 async def protect_data(client: KubeClient, namespace: str, old: str, new: str) -> None:
     """Prevent Helm from deleting the objects with data that only the `old` manifest has.
 
-    Raises `StepFailed` if the `new` one lacks a stored version, on which Helm would fail halfway.
+    Raises `StepFailed` if a CRD in the `new` one would prune an object, or lacks a stored version,
+    on which Helm would fail halfway.
     """
     for crd in await to_thread.run_sync(lambda: list(objects_of(new, [crds.KIND]))):
         if live := await find_crd(client, crd["metadata"]["name"]):
             _require_stored_versions(live, crd)
+            await _require_stored_fields(client, live, crd)
     before = await to_thread.run_sync(object_names, old, DATA_KINDS, namespace)
     after = await to_thread.run_sync(object_names, new, DATA_KINDS, namespace)
     body = {"metadata": {"annotations": {"helm.sh/resource-policy": "keep"}}}

@@ -133,8 +133,13 @@ class Previewer:
     async def _find(self, name: str) -> crds.Crd | None:
         return self._crds.get(name) or await cluster.find_crd(self._client, name)
 
+    async def _pruning(self, new: crds.Crd) -> str | None:
+        """Describe what a CRD would delete from the objects as they are stored now."""
+        live = await cluster.find_crd(self._client, new["metadata"]["name"])
+        return await cluster.describe_pruning(self._client, live, new) if live else None
+
     async def _with_crds(self, result: ChartPreview, rendered: RenderedChart) -> ChartPreview:
-        changed, skipped, lost = [], {}, {}
+        changed, skipped, lost, pruned = [], {}, {}, {}
         for name, new in sorted(rendered.crds.items()):
             live = await self._find(name)
             merged = crds.with_existing_versions(live, new) if live else new
@@ -143,15 +148,23 @@ class Previewer:
                     skipped[name] = reason
             elif live and (versions := crds.lost_versions(live, new)):
                 lost[name] = versions
+            elif live and (fields := await self._pruning(merged)):
+                if crds.has_all_fields(live, new):  # The add-on loses nothing if the CRD stays.
+                    skipped[name] = f"the chart's copy would delete {fields}"
+                else:
+                    pruned[name] = fields
             elif live is None or crds.differs(live, merged):
                 changed.append(name)
                 self._crds[name] = crds.after_update(live, merged)
-        return replace(result, crds=tuple(changed), skipped_crds=skipped, lost_versions=lost)
+        return replace(
+            result, crds=tuple(changed), skipped_crds=skipped, lost_versions=lost, pruned=pruned
+        )
 
     async def _with_templated_crds(
         self, result: ChartPreview, rendered: RenderedChart
     ) -> ChartPreview:
         changed, lost, release = [], dict(result.lost_versions), self._helm.add_on.release
+        pruned = dict(result.pruned)
         for new in (item for item in rendered.objects if item["kind"] == crds.KIND):
             name = new["metadata"]["name"]
             live = await self._find(name)
@@ -159,11 +172,17 @@ class Previewer:
                 raise StepFailed(f"CRD {name} is not part of the release, so Helm cannot update it")
             if live and (versions := crds.lost_versions(live, new)):
                 lost[name] = versions
+            elif live and (fields := await self._pruning(new)):
+                pruned[name] = fields
             if live is None or crds.differs(live, new):
                 changed.append(name)
             self._templated.setdefault(name, []).append(new)
             self._crds[name] = crds.after_update(live, new)
         provided = frozenset(api for crd in self._crds.values() for api in crds.apis(crd))
         return replace(
-            result, templated_crds=tuple(changed), lost_versions=lost, provided_apis=provided
+            result,
+            templated_crds=tuple(changed),
+            lost_versions=lost,
+            pruned=pruned,
+            provided_apis=provided,
         )

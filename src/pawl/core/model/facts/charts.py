@@ -32,6 +32,8 @@ class ChartPreview(Fact, frozen=True, kw_only=True):
         templated_crds: The new and changed CRDs in the templates, which Helm upgrades.
         skipped_crds: The reason for each changed CRD in `crds/` that pawl must not apply.
         lost_versions: The stored versions that the chart no longer defines, by CRD.
+        pruned: The fields that the chart's CRD would delete from existing objects, by CRD, if the
+            add-on cannot simply keep the cluster's CRD.
         new_stored_versions: The versions that this upgrade starts to store and that the templates
             of an earlier chart lack, by CRD. The API server would reject that chart's CRD.
     """
@@ -45,4 +47,5 @@ class ChartPreview(Fact, frozen=True, kw_only=True):
     templated_crds: tuple[str, ...] = ()
     skipped_crds: dict[str, str] = {}
     lost_versions: dict[str, tuple[str, ...]] = {}
+    pruned: dict[str, str] = {}
     new_stored_versions: dict[str, tuple[str, ...]] = {}

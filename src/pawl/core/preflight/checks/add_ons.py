@@ -197,6 +197,13 @@ def _crd_findings(subject: Subject, preview: ChartPreview) -> Iterator[Finding]:
             f"may have objects stored as {', '.join(versions)}, which {chart} removes from these "
             f"CRDs: {', '.join(names)}.",
         )
+    for name, fields in preview.pruned.items():
+        message = f"would lose data, because the CRD {name} of {chart} deletes {fields}."
+        remedy = (
+            "Migrate or remove these fields as the vendor describes. If the vendor has made them "
+            "obsolete, save the objects and install that chart and its CRDs yourself."
+        )
+        yield finding(Code.CRD_NOT_UPDATED, subject, message, remedy)
     for reason in dict.fromkeys(preview.skipped_crds.values()):
         names = [name for name, why in preview.skipped_crds.items() if why == reason]
         message = f"keeps the cluster's CRD for {abbreviate(names, 5)}, because {reason}."

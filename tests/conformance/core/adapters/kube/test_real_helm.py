@@ -398,6 +398,31 @@ async def test_crds_are_applied_without_losing_a_version(release: Release) -> No
     assert [version["name"] for version in pools["spec"]["versions"]] == ["v2", "v1", "v1beta1"]
 
 
+async def test_preview_names_the_fields_that_a_crd_would_delete(release: Release) -> None:
+    def files(fields: str, renamed: str) -> dict[str, Any]:
+        return {
+            "crds/a.yaml": crd("Bundled", fields=fields),
+            "crds/b.yaml": crd("Renamed", fields=renamed),
+            "templates/c.yaml": crd("Templated", fields=fields),
+        }
+
+    release.publish(files("a b", "a b"), files("a", "a c"))
+    for kind in ("Bundled", "Renamed", "Templated"):
+        item = {"apiVersion": "example.com/v1", "kind": kind, "metadata": {"name": "x"}, "b": "1"}
+        with anyio.fail_after(300):
+            path = f"/apis/example.com/v1/{kind.lower()}s"
+            while not await release.client.done("POST", path, item, 404):
+                await anyio.sleep(0.1)
+    (preview,) = await release.preview("4.1.0")
+    lost = "b from 1 object (x)"
+    assert preview.crds == ()
+    assert preview.skipped_crds == {"bundleds.example.com": f"the chart's copy would delete {lost}"}
+    assert preview.pruned == {"renameds.example.com": lost, "templateds.example.com": lost}
+    with pytest.raises(StepFailed, match="would delete b from"):
+        await release.port.install(release.config, "4.1.0")
+    assert await release.observe() == BEFORE
+
+
 async def test_preview_predicts_which_downgrade_the_api_server_rejects(release: Release) -> None:
     versions = ("v1", "v1 v2", "v2 v1", "v2 v1")
     release.publish(*({"templates/crd.yaml": crd("Order", each)} for each in versions))
