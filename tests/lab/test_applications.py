@@ -92,7 +92,7 @@ spec: {minAvailable: 1, selector: {matchLabels: {app: single}}}
 """
 """A terminating pod serves for another 10 s, so that kube-proxy has time to remove it."""
 UNPUBLISHED_IMAGE = "127.0.0.1:1/database"
-"""An image without a registry. A node's status lists it with a tag, so pawl needs a test pod."""
+"""An image without a registry."""
 DATABASE = """
 apiVersion: apps/v1
 kind: StatefulSet
@@ -297,7 +297,8 @@ def test_only_pod_is_not_evicted_until_its_destination_has_its_image(
     run = PawlRun(pawl, "--no-probe")
     assert run.until(lambda e: e["event"] == "run-ended")["outcome"] == "paused", run.diagnostics()
     assert run.finish() != 0
-    assert f"worker-2 cannot get its images: {UNPUBLISHED_IMAGE}" in run.why()
+    assert "worker-2 cannot start a copy of it: container database" in run.why()
+    assert UNPUBLISHED_IMAGE in run.why()
     assert ready_on("worker-1")
     assert not run.done("evict")
 

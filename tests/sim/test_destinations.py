@@ -1,4 +1,4 @@
-"""The checks before a drain: destinations, images, storage, load balancers and unfinished work."""
+"""The checks before a drain: destinations, copies, storage, load balancers and unfinished work."""
 
 from __future__ import annotations
 
@@ -142,13 +142,13 @@ async def test_next_reboot_waits_for_the_gpu_of_the_previous_node(returns: bool)
     ],
 )
 @virtual
-async def test_last_pod_needs_its_image_or_an_acceptance(
+async def test_last_pod_needs_a_working_copy_or_an_acceptance(
     change: str, node: str, verdict: Verdict
 ) -> None:
     cluster = with_database()
-    cluster.world.pods.image_pulls[node] = verdict
+    cluster.world.pods.pod_checks[node] = verdict
     plan = plan_for(cluster, change)
-    assert "get its images: db:15" in await pause_reason(cluster, plan)
+    assert " it: db:15" in await pause_reason(cluster, plan)
     assert not times(cluster, "evict")
     accept_regressions(cluster.session(), RUN, by="ana", why="The image was copied.")
     resume(cluster)
@@ -157,11 +157,11 @@ async def test_last_pod_needs_its_image_or_an_acceptance(
 
 @pytest.mark.parametrize("change", ["switch", "retire-machine"])
 @virtual
-async def test_rollback_needs_an_acceptance_for_untested_images(change: str) -> None:
+async def test_rollback_needs_an_acceptance_for_an_untested_pod(change: str) -> None:
     cluster = with_database()
     await complete(cluster, plan_for(cluster, change))
     nodes = (f"{name}-{n}" for name in ("worker", "default-new") for n in range(1, 5))
-    cluster.world.pods.image_pulls = dict.fromkeys(nodes, Unknown("no test pod is admitted"))
+    cluster.world.pods.pod_checks = dict.fromkeys(nodes, Unknown("no test pod is admitted"))
     back = await planned_rollback(cluster.session())
     assert "could not confirm" in (await run_plan(cluster, back, run="back")).why
     accept_regressions(cluster.session(), "back", by="ana", why="The image is cached.")

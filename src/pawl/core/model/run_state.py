@@ -29,7 +29,7 @@ PREDECESSOR, UNHEALTHY_STORAGE = "node before drain", "unhealthy storage"
 """The milestones that describe the step's node and the storage systems before a drain. They are
 kept after the step is done, for the checks of later drains."""
 IMAGE_TEST = "image test"
-"""The milestone of a step that may have created pods to test image pulls. It is kept too."""
+"""The milestone of a step that may have created test copies of pods. It is kept too."""
 GATES = "metric-checks"
 """The value that is recorded as the initiator of a pause (`paused_by`) when a metric check paused
 the run."""

@@ -121,6 +121,17 @@ class EvictionResult(msgspec.Struct, frozen=True, kw_only=True):
     busy: bool = False
 
 
+class PodCheck(msgspec.Struct, frozen=True):
+    """The result of testing a copy of a pod on a node.
+
+    If the pod's namespace admits no copy, `denial` is the reason. The copy was then created in
+    kube-system, without the pod's Secrets and ConfigMaps.
+    """
+
+    verdict: Verdict
+    denial: str = ""
+
+
 class Kube(Protocol):
     async def watch(
         self,
@@ -179,16 +190,16 @@ class Kube(Protocol):
         """Add or remove pawl's exclusion label. A label with another value is never changed."""
         ...
 
-    async def test_images(
+    async def check_pod(
         self, pod: str, node: str, seconds: float, on_poll: Callable[[], None]
-    ) -> Verdict:
-        """Check that a node has the images of a pod ("namespace/name"), or pulls them within
-        `seconds`. The result is unknown if no test pod is admitted or the pull takes longer.
-        `on_poll` can end the test by raising an exception."""
+    ) -> PodCheck:
+        """Check that a node creates the containers of a copy of a pod ("namespace/name") within
+        `seconds`. The copy runs no code. The verdict is unknown if no copy is admitted or the node
+        takes longer. `on_poll` can end the check by raising an exception."""
         ...
 
-    async def delete_image_tests(self) -> None:
-        """Delete the test pods that an interrupted `test_images` has left."""
+    async def delete_pod_copies(self) -> None:
+        """Delete the copies that an interrupted `check_pod` has left."""
         ...
 
     async def taint(self, node: str, taint: Taint) -> None:

@@ -32,10 +32,10 @@ from pawl.core.model.plural import abbreviate
 from pawl.core.model.run_state import IMAGE_TEST, PREDECESSOR
 from pawl.core.planning.rollback.advice import control_plane_rollback
 
-MAX_IMAGE_TESTS = 10
-"""The number of test pods that one drain runs at once."""
+MAX_COPIES = 10
+"""The number of pods of which one drain tests a copy at once."""
 MAX_TESTED_NODES = 3
-"""The number of a pod's likely destinations that pull its images."""
+"""The number of a pod's likely destinations that get a copy."""
 REPLICATED_KINDS = ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet")
 """The kinds whose controller keeps `spec.replicas` pods."""
 
@@ -232,37 +232,49 @@ def _stranded_pods(
             yield pod, f"{change} {stranded[pod.key]}".lstrip()
 
 
-async def missing_images(drain: PendingDrain) -> list[Regression]:
-    """Return the workloads whose last Ready pod may move to a node that cannot get its images."""
+async def failing_copies(drain: PendingDrain) -> list[Regression]:
+    """Return the workloads whose last Ready pod may move to a node that cannot start it."""
     ctx, node, order = drain.ctx, drain.node, await drain.order()
     if _is_surplus(ctx):
         return []
-    limit, problems = anyio.Semaphore(MAX_IMAGE_TESTS), list[Regression]()
-    seconds = ctx.timeouts.eviction
+    limit, problems = anyio.Semaphore(MAX_COPIES), list[Regression]()
+    # The copies in one namespace would compete for its quota.
+    namespaces: dict[str, anyio.Lock] = defaultdict(anyio.Lock)
+    limited = {quota.namespace for quota in order.facts.quotas}
 
     async def test(pod: Pod) -> None:
-        # With `imagePullPolicy: Always`, even the pod's own node needs the registry.
+        # Even the pod's own node needs the registry, and the Secrets that the pod refers to.
         targets = order.destinations(pod) or ([] if drain.will_delete else [node])
         for target in targets[:MAX_TESTED_NODES]:
-            ctx.progress(f"checking that {target} can get the images of pod {pod.key}.")
-            async with limit, ctx.effect("test-images", f"{pod.key} {target}", on_host=False):
-                verdict = await ctx.ports.kube.test_images(pod.key, target, seconds, ctx.safe_point)
-            if isinstance(verdict, Violated):
-                finding = f"node {target} cannot"
-            elif isinstance(verdict, Unknown):
-                finding = f"pawl could not confirm that node {target} can"
-            else:
-                continue
-            problem = (
-                f"{pod.owner} keeps its last Ready pod on {node}, because {finding} get its "
-                f"images: {verdict.reason.rstrip('.')}."
-            )
-            problems.append(Regression(subject=f"images/{pod.owner}", problem=problem))
-            return
+            async with namespaces[pod.namespace] if pod.namespace in limited else limit:
+                cause = await _copy_failure(ctx, pod, target)
+            if cause:
+                problem = f"{pod.owner} keeps its last Ready pod on {node}, because {cause}."
+                problems.append(Regression(subject=f"copy/{pod.owner}", problem=problem))
+                return
 
     accepted = ctx.accepted_regressions
     needed = [p for p in _last_pods(order, node) if not ctx.applications.may_go_down(p.owner)]
-    if pods := [p for p in needed if f"images/{p.owner}" not in accepted]:
+    if pods := [p for p in needed if f"copy/{p.owner}" not in accepted]:
         ctx.record(Milestone(step=ctx.step.id, name=IMAGE_TEST, value="", **ctx.stamp()))
         await gather(test, pods)
     return problems
+
+
+async def _copy_failure(ctx: Context, pod: Pod, target: str) -> str | None:
+    """Test a copy of the pod on a node, and return why the pod may not start there, or None."""
+    async with ctx.effect("test-pod", f"{pod.key} {target}", on_host=False):
+        check = await ctx.ports.kube.check_pod(
+            pod.key, target, ctx.timeouts.eviction, ctx.safe_point
+        )
+    if check.denial:
+        ctx.waiting(
+            f"tested pod {pod.key} without its Secrets and ConfigMaps, because its namespace "
+            f"admits no copy: {check.denial}"
+        )
+    if isinstance(check.verdict, Violated):
+        return f"node {target} cannot start a copy of it: {check.verdict.reason.rstrip('.')}"
+    if isinstance(check.verdict, Unknown):
+        reason = check.verdict.reason.rstrip(".")
+        return f"pawl could not confirm that node {target} can start it: {reason}"
+    return None

@@ -19,7 +19,7 @@ from pawl.core.drain.execution.switchovers import moving_operators
 from pawl.core.model.outages import Regression
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.steps.applications import application_outages, pause_for
-from pawl.core.steps.destinations import missing_images, unusable_destinations
+from pawl.core.steps.destinations import failing_copies, unusable_destinations
 from pawl.core.steps.storage import unhealthy_replicas
 
 Stage = Literal["node", "hooks", "cordon", "evictions"]
@@ -53,7 +53,7 @@ CHECKS = (
     DrainCheck("cordon", moving_operators, poll_seconds=1.0, delays_abort=True),
     # Device plugins and node labelers are DaemonSets.
     DrainCheck("evictions", unusable_destinations, lambda timeouts: timeouts.daemonsets_ready),
-    DrainCheck("evictions", missing_images),
+    DrainCheck("evictions", failing_copies),
 )
 
 

@@ -145,8 +145,8 @@ async def delete_test_pods(ctx: Context) -> list[str]:
             return [f"Could not delete {abbreviate(leftovers)} in kube-system: {error}"]
     if any(IMAGE_TEST in step.milestones for step in ctx.view().steps.values()):
         try:
-            async with ctx.effect("delete-image-tests", IMAGE_CHECK, on_host=False):
-                await ctx.ports.kube.delete_image_tests()
+            async with ctx.effect("delete-pod-copies", IMAGE_CHECK, on_host=False):
+                await ctx.ports.kube.delete_pod_copies()
         except (StepFailed, Unreachable) as error:
             return [f"Pods with the label {IMAGE_CHECK} may remain: {error}"]
     return []

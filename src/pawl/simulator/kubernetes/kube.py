@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
 import anyio
 
-from pawl.core.model.conditions import HOLDS, Verdict
+from pawl.core.model.conditions import HOLDS
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import KubeadmState, Taint
@@ -14,7 +14,7 @@ from pawl.core.model.facts.flags import with_defaults
 from pawl.core.model.facts.workloads import ForcedRestart
 from pawl.core.model.kube import external_traffic
 from pawl.core.model.version import Version
-from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
+from pawl.core.ports.kube import EvictionResult, Pod, PodCheck, ReplicaStatus
 from pawl.core.ports.watch import (
     Deleted,
     Listed,
@@ -27,7 +27,7 @@ from pawl.core.ports.watch import (
     WatchKind,
     WatchLost,
 )
-from pawl.simulator.kubernetes.pods import SimNode, SimPod
+from pawl.simulator.kubernetes.pods import POD_START, SimNode, SimPod
 from pawl.simulator.kubernetes.services import application_objects
 from pawl.simulator.process import SimPort
 from pawl.simulator.tracking import LogReader
@@ -148,12 +148,14 @@ class SimKube(SimPort):
             found.load_balancer_exclusion = "pawl" if excluded else ""
             world.changed("exclude" if excluded else "include", node)
 
-    async def test_images(
+    async def check_pod(
         self, pod: str, node: str, seconds: float, on_poll: Callable[[], None]
-    ) -> Verdict:
-        return (await self._call_api()).pods.image_pulls.get(node, HOLDS)
+    ) -> PodCheck:
+        pods = (await self._call_api()).pods
+        await self._process.spend(POD_START)
+        return PodCheck(pods.pod_checks.get(node, HOLDS))
 
-    async def delete_image_tests(self) -> None:
+    async def delete_pod_copies(self) -> None:
         await self._call_api()
 
     async def taint(self, node: str, taint: Taint) -> None:

@@ -234,8 +234,8 @@ class SimPods:
     """The Kubernetes resources that the simulator reports as unreadable when pawl lists the
     workloads."""
     unread_in: dict[str, str] = field(default_factory=dict)
-    image_pulls: dict[str, Verdict] = field(default_factory=dict)
-    """The result of an image test on each node that does not pass it."""
+    pod_checks: dict[str, Verdict] = field(default_factory=dict)
+    """The result for a copy of a pod, on each node that cannot create its containers."""
     storage: list[StorageItem] = field(default_factory=list)
     webhook_denials: dict[str, int] = field(default_factory=dict)
     numbers: Iterator[int] = field(default_factory=lambda: count_from(1))

@@ -37,4 +37,4 @@ def test_activity_names_the_host_and_not_the_effect() -> None:
             text = current_activity(fold([event]), 0.0) or ""
             assert re.match(r"(finished )?[a-z]+ing ", text)
             assert "-" not in name or name not in text
-            assert "cp-1" in text or name == "delete-image-tests"
+            assert "cp-1" in text or name == "delete-pod-copies"

@@ -55,6 +55,7 @@ GONE = 410
 """The HTTP status for a resource version that etcd has compacted. A watch or paginated list cannot
 continue from that version."""
 AGENT = f"pawl/{__version__}"
+WEBHOOK_FAILURE = "failed calling webhook"
 WEBHOOK_DENIAL_PREFIX = 'admission webhook "'
 """The prefix of the API's error message for a webhook denial (apiserver, webhook/errors)."""
 

@@ -8,8 +8,8 @@ import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
-from pawl.core.adapters.kube import image_test, revisions
-from pawl.core.adapters.kube.client import KubeClient, KubeDenied, KubeRefused
+from pawl.core.adapters.kube import pod_check, revisions
+from pawl.core.adapters.kube.client import WEBHOOK_FAILURE, KubeClient, KubeDenied, KubeRefused
 from pawl.core.adapters.kube.kubeadm_config import (
     for_rollback,
     for_version,
@@ -27,7 +27,6 @@ from pawl.core.adapters.kube.paths import namespaced_path, object_path, segment
 from pawl.core.adapters.kube.pods import CORDONED_BY, pod_of
 from pawl.core.adapters.kube.replicas import RESTARTED_AT, replica_status
 from pawl.core.adapters.kube.watch import LAST_WAIT, OnChange, watch
-from pawl.core.model.conditions import Verdict
 from pawl.core.model.errors import Temporary, Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import KubeadmState, Taint
@@ -36,7 +35,7 @@ from pawl.core.model.kube.api_objects import ConfigMapPart, ControllerPart, Node
 from pawl.core.model.kube.api_pods import MovingPod
 from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.kube.quantity import MILLI, parse
-from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
+from pawl.core.ports.kube import EvictionResult, Pod, PodCheck, ReplicaStatus
 
 _CONFIG = object_path("kube-system", "ConfigMap", "kubeadm-config")
 CLUSTER_CONFIGURATION_KEY = "ClusterConfiguration"
@@ -46,7 +45,6 @@ MAX_CONCURRENT_REPLICA_READS = 16
 """Keeps the polls of a hundred drains from occupying all connections, which would delay the renewal
 of the Lease. The connection pool's CPU time per request also grows with its size."""
 OVERLAPPING = "This pod has more than one PodDisruptionBudget"
-WEBHOOK_FAILURE = "failed calling webhook"
 _LEASES = "/apis/coordination.k8s.io/v1/leases"
 _BUDGET = re.compile(r"disruption budget (\S+) ")
 
@@ -120,13 +118,13 @@ class ApiKube:
         action = f"{verb} node {node}"
         await self._client.update(node_path(node), NodePart, change, action, missing_ok=True)
 
-    async def test_images(
+    async def check_pod(
         self, pod: str, node: str, seconds: float, on_poll: Callable[[], None]
-    ) -> Verdict:
-        return await image_test.test_images(self._client, pod, node, seconds, on_poll)
+    ) -> PodCheck:
+        return await pod_check.check_pod(self._client, pod, node, seconds, on_poll)
 
-    async def delete_image_tests(self) -> None:
-        await image_test.delete_image_tests(self._client)
+    async def delete_pod_copies(self) -> None:
+        await pod_check.delete_pod_copies(self._client)
 
     async def taint(self, node: str, taint: Taint) -> None:
         await self._set_taint(node, taint, present=True)
