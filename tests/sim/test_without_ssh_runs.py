@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from pawl.app.check.waivers import load_if_exists
+from pawl.app.check.waivers import load as load_waivers
 from pawl.app.operator_commands import pause
 from pawl.app.planning import own_plans
 from pawl.app.planning.goal import Goal
@@ -136,7 +136,7 @@ async def test_repair_of_a_machine_that_may_run_etcd_needs_the_printed_waiver() 
     with pytest.raises(Refused, match="PAWL-G017 group control-plane") as refused:
         await find_rollback(session, request)
     assert await drill.pawl(first_advice(str(refused.value))) == 0
-    session.waivers = load_if_exists(Path(findings.waivers)).by_code
+    session.waivers = load_waivers(findings.waivers).by_code
     repair = (await find_rollback(session, request)).plan
     assert repair is not None
     result = await run_rollback(session, "", repair, by="ana", probe=False)

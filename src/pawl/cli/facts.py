@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 
 from pawl.check.changelog.facts import NO_API_FACTS, ApiFacts
+from pawl.core import user_files
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import ClusterState
@@ -67,7 +68,7 @@ def saved_state(path: Path) -> ClusterState:
         ConfigError: The file is not a saved state, or it contains an invalid version.
     """
     try:
-        raw = decode_json(path.read_bytes())
+        raw = decode_json(user_files.read_text(path, user_files.MAX_DATA_BYTES))
         inner = raw.get("state", raw) if isinstance(raw, dict) else raw
         state = msgspec.convert(inner, ClusterState)
         iso_date(state.taken_at)

@@ -727,7 +727,7 @@ def test_upgrade_path_includes_every_intermediate_release() -> None:
 
 def test_waiver_file_may_be_missing_but_not_invalid(tmp_path: Path) -> None:
     file: Any = tmp_path / "waivers.yaml"
-    assert waivers.load_if_exists(file) == ((), ())
+    assert waivers.load(file) == ((), ())
     file.write_text(
         "waivers:\n- {code: PAWL-U003, owner: ada, expires: 2027-01-31, reason: new image}\n"
     )

@@ -101,10 +101,10 @@ def test_bash_completion_offers_choices_and_falls_back_to_files() -> None:
 def test_invalid_kubeconfig_gives_a_clear_error(text: str, tmp_path: Path) -> None:
     (tmp_path / "k").write_text(text)
     code, _, err = pawl("init", "-", "-o", "-", "-k", "k", given=HOSTS, at=tmp_path)
-    assert (code, err) == (
-        4,
-        "pawl: k:\n  - is not a valid kubeconfig: see `kubectl config view`\n",
-    )
+    cause = "see `kubectl config view`"
+    if text == "a: [":
+        cause = "line 2: did not find expected node content"
+    assert (code, err) == (4, f"pawl: k:\n  - is not a valid kubeconfig: {cause}\n")
 
 
 def test_duplicate_kubeconfig_path_counts_once(
@@ -139,7 +139,7 @@ def test_host_list_may_start_with_a_byte_order_mark(tmp_path: Path) -> None:
     assert "- {name: cp-1, " in out
     (tmp_path / "hosts.csv").write_bytes(b"caf\xe9,198.18.0.1,worker\n")
     code, _, err = pawl("init", "hosts.csv", "-o", "-", "-k", "k", at=tmp_path)
-    assert (code, "is not UTF-8 text" in err) == (4, True)
+    assert (code, "save the file as UTF-8" in err) == (4, True)
 
 
 @pytest.mark.parametrize("command", ["scan", "inventory"])

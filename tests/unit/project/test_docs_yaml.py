@@ -14,8 +14,10 @@ from pawl.check.inventory import compat
 from pawl.check.scan.rules import RULES
 from pawl.core.adapters.config import structure
 from pawl.core.adapters.yaml_file import read
+from pawl.core.model.findings import Code
 from pawl.core.model.settings.config import Config
 from pawl.core.model.waivers import decode as decode_waivers
+from pawl.core.release_data.add_on_matrix import Addon
 from pawl.core.verify.analysis.pack import Pack
 from support.paths import ROOT
 
@@ -34,9 +36,9 @@ def example_problems(text: str, directory: Path) -> list[str]:
     path.write_text(text)
     data = read(path)
     if isinstance(data, list):
-        compat.merged(data, "example")
+        compat.merged(read(path, tuple[Addon, ...]), "example")
     elif "waivers" in data:
-        decode_waivers(data, "example", rules=RULES)
+        decode_waivers(data, "example", set(Code), RULES)
     elif data.keys() & OTHER_FORMATS:
         pass
     elif "rules" in data:
@@ -45,7 +47,9 @@ def example_problems(text: str, directory: Path) -> list[str]:
         struct: type[msgspec.Struct] = Config
         if "pack" in data:
             struct = Pack
-        return [p for p in structure.problems_of(data, struct) if ": is missing;" not in p]
+        return [
+            p for p in structure.problems_of(read(path, struct), struct) if ": is missing;" not in p
+        ]
     return []
 
 

@@ -11,8 +11,6 @@ CALLERS = {
     "core/documents/trees.py": "the reader of Kubernetes YAML",
     "core/documents/writing.py": "the writer of Kubernetes YAML",
     "core/adapters/yaml_file.py": "reads pawl's own files, and Ansible's",
-    "core/adapters/yaml_append.py": "edits pawl's own files",
-    "core/adapters/config/draft.py": "writes pawl.yaml",
     "infra/aws/problems.py": "reads CloudFormation templates, which have their own tags",
 }
 

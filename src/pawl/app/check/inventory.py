@@ -28,7 +28,7 @@ def load_ownership(path: Path | str) -> Ownership:
     Raises:
         ConfigError: The file is missing or invalid.
     """
-    return decode(read(Path(path)), str(path)) if path else Ownership()
+    return decode(read(Path(path), Ownership), str(path)) if path else Ownership()
 
 
 async def take_inventory(

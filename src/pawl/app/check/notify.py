@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from pawl.app.check.inventory import load_ownership, take_inventory
 from pawl.app.check.scanning import DEFAULT_LOGS, scan_live
-from pawl.app.check.waivers import load, load_if_exists
+from pawl.app.check.waivers import load
 from pawl.check.lint.finding import NotRead, Report
 from pawl.check.notifications import build_notifications
 from pawl.check.ports.notifier import Notifier, Undeliverable
@@ -44,7 +44,7 @@ async def scan_and_notify(
     """
     config = session.config
     ownership = load_ownership(config.findings.owners)
-    accepted = load(waivers) if waivers else load_if_exists(Path(config.findings.waivers))
+    accepted = load(config.findings.waivers, waivers)
     with session.cached_lists():
         state = await session.observe()
         report = await scan_live(

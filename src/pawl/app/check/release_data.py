@@ -11,12 +11,12 @@ from msgspec.structs import asdict
 
 from pawl.core.adapters.yaml_file import read
 from pawl.core.release_data import add_on_matrix
+from pawl.core.release_data.add_on_matrix import Addon
 from pawl.core.release_data.corrections import Corrections, decode_corrections
 from pawl.core.release_data.store import ReleaseData, default_release_data
 
 if TYPE_CHECKING:
     from pawl.core.model.settings.config import Config
-    from pawl.core.release_data.add_on_matrix import Addon
 
 
 def load_release_data(paths: tuple[Path, ...]) -> ReleaseData:
@@ -29,7 +29,7 @@ def load_release_data(paths: tuple[Path, ...]) -> ReleaseData:
         return default_release_data()
     merged = Corrections()
     for path in paths:
-        loaded = decode_corrections(read(path), str(path))
+        loaded = decode_corrections(read(path, Corrections), str(path))
         combined = (
             (name, (*rows, *getattr(loaded, name))) for name, rows in asdict(merged).items()
         )
@@ -53,5 +53,5 @@ def load_addon_table(paths: Iterable[Path | str]) -> tuple[Addon, ...]:
 
     merged = add_on_matrix.shipped()
     for path in paths:
-        merged = compat.merged(read(Path(path)), str(path), merged)
+        merged = compat.merged(read(Path(path), tuple[Addon, ...]), str(path), merged)
     return merged

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Protocol
 
 from pawl.app.check.release_data import release_data_for
+from pawl.app.check.waivers import load as load_waivers
 from pawl.check.lint import waive
 from pawl.check.lint.finding import Report
 from pawl.check.lint.manifest_checker import ManifestChecker
@@ -14,14 +15,12 @@ from pawl.check.ports.scan import AuditLogs, ScannableCluster, ScanSource
 from pawl.check.scan import plan_checks
 from pawl.check.scan.collect import Collector
 from pawl.check.scan.facts import UnavailableSource
-from pawl.check.scan.rules import RULES
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.version import Version
-from pawl.core.model.waivers import Waiver, decode
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.workloads import WorkloadReader
 from pawl.core.release_data.queries import require_known_minor
@@ -62,7 +61,7 @@ async def scan_live(
         waivers: The waivers file. Defaults to the file named in pawl.yaml, if it exists.
         state: The cluster state, if the caller has already observed it.
     """
-    rule_waivers = load_rule_waivers(waivers, Path(cluster.config.findings.waivers))
+    rule_waivers = load_waivers(cluster.config.findings.waivers, waivers).by_rule
     report = await scan_with_state(
         cluster,
         state or await cluster.observe(),
@@ -73,15 +72,6 @@ async def scan_live(
         workloads=await cluster.workloads.read(),
     )
     return waive.apply(report, rule_waivers, iso_date(cluster.clock.now()))
-
-
-def load_rule_waivers(path: Path | None, default_path: Path) -> tuple[Waiver, ...]:
-    """Load the waivers that accept findings by lint rule name, from `path` or else from
-    `default_path` if that file exists."""
-    from pawl.core.adapters.yaml_file import read
-
-    file = path or (default_path if default_path.is_file() else None)
-    return decode(read(file), str(file), rules=RULES) if file else ()
 
 
 async def scan(source: ScanSource, collector: Collector) -> Report:

@@ -32,17 +32,19 @@ class WaiverSet(NamedTuple):
         return tuple(w for w in self.by_code if w.code in Code.having(Trait.INVENTORY))
 
 
-def load(path: Path) -> WaiverSet:
-    """Load a waivers file. Raises ConfigError with a list of all invalid entries."""
+def load(default: Path | str, given: Path | None = None) -> WaiverSet:
+    """Load the waivers file `given`, which must exist, or else `default`, which is optional.
+
+    Raises:
+        ConfigError: Lists all invalid entries.
+    """
+    path = given or Path(default)
+    if not given and not path.is_file():
+        return WaiverSet()
     from pawl.core.adapters.yaml_file import read
 
     found = waivers.decode(read(path), str(path), set(Code), RULES)
     return WaiverSet(tuple(w for w in found if w.code), tuple(w for w in found if w.rule))
-
-
-def load_if_exists(path: Path) -> WaiverSet:
-    """Load a waivers file, or return an empty set if the file does not exist."""
-    return load(path) if path.is_file() else WaiverSet()
 
 
 def add(path: Path, added: Sequence[waivers.Waiver], today: str) -> None:
@@ -62,7 +64,7 @@ def add(path: Path, added: Sequence[waivers.Waiver], today: str) -> None:
         raise ConfigError("pawl check waive", problems) from error
     if (expires := min(waiver.expires for waiver in added)) < today:
         raise ConfigError("pawl check waive", [f"--expires {expires} is in the past"])
-    existing = load_if_exists(path).by_code
+    existing = load(path).by_code
     for waiver, entry in entries.items():
         if waiver not in existing:
             append_entry(path, "waivers", entry, allow_bare_list=True)

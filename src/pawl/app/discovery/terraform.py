@@ -5,7 +5,6 @@ from __future__ import annotations
 import shutil
 import tempfile
 from collections.abc import Mapping
-from contextlib import suppress
 from copy import deepcopy
 from pathlib import Path
 from typing import Any
@@ -13,6 +12,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from pawl.app.discovery.without_ssh import ApiDraft
+from pawl.core import user_files
 from pawl.core.adapters.config.semantics import resolve_path
 from pawl.core.kubeconfig.private_files import deleted_if_killed
 from pawl.core.model.settings.terraform import TerraformConfig
@@ -25,9 +25,8 @@ from pawl.infra.terraform_cli.command import Terraform
 def detect_command(directory: Path) -> str:
     """Return "tofu" if OpenTofu has initialized the directory or Terraform is not installed."""
     for name in (".terraform.lock.hcl", "terraform.tfstate"):
-        with suppress(OSError):
-            if b"registry.opentofu.org" in (directory / name).read_bytes():
-                return "tofu"
+        if b"registry.opentofu.org" in user_files.read_if_possible(directory / name):
+            return "tofu"
     return "tofu" if shutil.which("tofu") and not shutil.which("terraform") else "terraform"
 
 

@@ -10,6 +10,7 @@ from pawl.app.cluster import Cluster
 from pawl.app.gitops import history, terraform_changes, versions_file
 from pawl.app.gitops.desired_plan import out_of_band_upgrade_errors, plan_for_versions
 from pawl.app.gitops.reverting import plan_revert
+from pawl.core import user_files
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.report.proposal import Proposal
 from pawl.infra.git import Git
@@ -75,9 +76,9 @@ def describe_checkout(repository: Git, *folders: Path) -> str:
 def read_versions_text(file: Path) -> str:
     """Return the contents of the versions file. Raises `Refused` if it cannot be read."""
     try:
-        return file.read_text("utf-8")
-    except (OSError, UnicodeError) as error:
-        cause = error.strerror if isinstance(error, OSError) else "not a text file"
+        return user_files.read_text(file, errors="surrogateescape")
+    except OSError as error:
+        cause = error.strerror
         raise Refused(
             [
                 f"{file} cannot be read ({cause}). This file, set by gitops.versions, must contain "

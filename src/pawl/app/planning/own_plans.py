@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-from pathlib import Path
 
 import msgspec
 from msgspec.structs import asdict
@@ -38,7 +37,7 @@ def _key(cluster: Cluster, plan: Plan) -> str:
         digest_of(plan),
         data_version(),
         asdict(config) | {"policy": policy, "web_ui": None},
-        waivers.load_if_exists(Path(config.findings.waivers)) if plan.waivers else (),
+        waivers.load(config.findings.waivers) if plan.waivers else (),
     )
     prefix = msgspec.json.encode(str(cluster.path.resolve().parent))[:-1]
     encoded = msgspec.json.encode(inputs, order="sorted").replace(prefix, b'"\0')

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import chain
-from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -130,7 +129,7 @@ def _local_inputs(config: Config, state: ClusterState) -> PlanInputs:
         state=state,
         release_data=tables,
         newest_releases=latest_patches_by_minor(known_releases(tables)[0]),
-        accepted=waivers.load_if_exists(Path(config.findings.waivers)).by_code,
+        accepted=waivers.load(config.findings.waivers).by_code,
     )
 
 
@@ -152,7 +151,7 @@ async def _plan_upgrade(
     inputs = replace(
         _local_inputs(config, state), experience=experience, as_of=as_of, kubeadm=kubeadm
     )
-    _, by_rule = waivers.load_if_exists(Path(config.findings.waivers))
+    _, by_rule = waivers.load(config.findings.waivers)
     skipped = skipped_checks(without, config)
     lookups = Lookups(
         check_compatibility=PreflightCollector(cluster, inputs.release_data, skipped, by_rule),

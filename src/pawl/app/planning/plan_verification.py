@@ -9,8 +9,6 @@ progress, which was verified when it started (`engine.plan_records`).
 
 from __future__ import annotations
 
-from pathlib import Path
-
 from msgspec.structs import replace
 
 from pawl.app.check import waivers
@@ -78,7 +76,7 @@ async def verified_plan(
         raise Refused([summary, *refused.reasons, *_data_mismatch(plan)]) from None
     if len(own.steps) == 1:  # the cluster has reached the target; only the final check is left
         return replace(own, digest=plan.digest)
-    accepted = waivers.load_if_exists(Path(cluster.config.findings.waivers)).by_code
+    accepted = waivers.load(cluster.config.findings.waivers).by_code
     if found := differences(plan, own, state, accepted):
         command = "pawl rollback" if plan.is_rollback else plan.target.command
         reason = (

@@ -7,14 +7,13 @@ Both only read from the cluster.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from pathlib import Path
 
 from msgspec.structs import replace
 
 from pawl.app.check.inventory import load_ownership, owner_lookup
 from pawl.app.check.plan_evidence import validate_flags_locally
 from pawl.app.check.release_data import load_addon_table, release_data_for
-from pawl.app.check.waivers import load_if_exists
+from pawl.app.check.waivers import load as load_waivers
 from pawl.app.cluster import Cluster
 from pawl.app.planning.plan import skipped_checks
 from pawl.app.rollbacks.rehearsal import RollbackRehearsal
@@ -99,7 +98,7 @@ async def with_readiness(
     if complete != from_api and await _has_lost_api_server(cluster, state):
         api_problem, from_api = "an API server failed during the checks", complete
     found += [*from_api, _unchecked_objects(plan, api_problem)] if api_problem else from_api
-    accepted = load_if_exists(Path(config.findings.waivers)).by_code
+    accepted = load_waivers(config.findings.waivers).by_code
     rehearsal, reason = RollbackRehearsal(cluster, plan, state, readings, objects), ""
     may_wait = not (is_preview or rehearsal.earlier_result() or cluster.sandbox_blocker())
     if plan.is_repair:
@@ -131,7 +130,7 @@ def with_findings(
     cluster: Cluster, plan: Plan, state: ClusterState, found: Sequence[Finding]
 ) -> Plan:
     """Add findings and their waivers to a rollback plan. Raise `Refused` if a blocker remains."""
-    accepted = load_if_exists(Path(cluster.config.findings.waivers)).by_code
+    accepted = load_waivers(cluster.config.findings.waivers).by_code
     marked, used, _, _ = waivers.mark(found, accepted, iso_date(state.taken_at))
     if blockers := [each for each in marked if each.is_blocking]:
         raise Refused(waivers.format_blockers(blockers), blockers)
@@ -160,7 +159,7 @@ async def check_again(
     found = await check_objects(cluster.object_source(state, host), objects)
     if not rehearse:
         return found, ""
-    accepted = load_if_exists(Path(config.findings.waivers)).by_code
+    accepted = load_waivers(config.findings.waivers).by_code
     rehearsal = RollbackRehearsal(cluster, plan, state, readings, objects)
     rehearsed, reason = await rehearsal.findings(accepted)
     return [*found, *rehearsed], reason

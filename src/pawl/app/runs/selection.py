@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+from pawl.core import user_files
 from pawl.core.decision import approvals
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.errors import PawlError, Refused
@@ -29,7 +30,7 @@ def load_plan(journal: Journal, reference: str, *, past: bool = False) -> Plan:
                 f"(latest plans: {known}); create one with `pawl plan`"
             ) from None
     try:
-        plan = decode(Path(reference).read_bytes())
+        plan = decode(user_files.read_text(reference, user_files.MAX_DATA_BYTES).encode())
     except ValueError as error:
         raise PawlError(f"{reference}: {error}") from error
     journal.save_plan(plan)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from functools import cached_property
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from pawl.app.session.apis import ApiSession
@@ -38,9 +37,9 @@ class Session(ApiSession):
 
     @property
     def waivers(self) -> tuple[Waiver, ...]:
-        from pawl.app.check.waivers import load_if_exists
+        from pawl.app.check.waivers import load as load_waivers
 
-        return load_if_exists(Path(self.config.findings.waivers)).by_code
+        return load_waivers(self.config.findings.waivers).by_code
 
     @cached_property
     def measuring(self) -> MetricsWiring:

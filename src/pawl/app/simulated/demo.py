@@ -8,6 +8,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from pawl.core import user_files
 from pawl.core.adapters.config.find import DEMO_HEADER
 from pawl.core.adapters.files import write_atomic
 from pawl.core.adapters.git_ignore import STATE_FILES, create_ignored
@@ -93,7 +94,7 @@ def _remove_earlier_demo(config: Path, state: Path, expected: bytes) -> None:
     An edited pawl.yaml may describe a real cluster by now, whose journal would be in `state`.
     """
     directory = config.parent
-    found = config.read_bytes() if config.is_file() else b""
+    found = user_files.read_bytes(config) if config.is_file() else b""
     if (state / FILE_NAME).is_file() and _SPEED.sub(b"", found) == _SPEED.sub(b"", expected):
         with FileLock(state / "lock"):
             shutil.rmtree(state)

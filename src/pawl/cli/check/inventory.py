@@ -76,7 +76,7 @@ def inventory(
 
     from pawl.app.check.api_only import open_cluster
     from pawl.app.check.inventory import load_ownership, take_inventory
-    from pawl.app.check.waivers import load, load_if_exists
+    from pawl.app.check.waivers import load
     from pawl.check.inventory import render
     from pawl.check.ports.scan import AuditLogs
     from pawl.core.release_data.queries import require_known_minor
@@ -97,7 +97,7 @@ def inventory(
                 await cluster.observe() if hosts and not (kubeconfig or context) else None,
                 to,
                 owners=load_ownership(owners or cluster.config.findings.owners or default_owners),
-                waivers=load(waivers) if waivers else load_if_exists(default_waivers),
+                waivers=load(default_waivers, waivers),
                 addons=addons,
                 logs=logs,
             )

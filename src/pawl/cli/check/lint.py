@@ -11,18 +11,20 @@ from cyclopts import Parameter
 
 from pawl import __version__
 from pawl.app.check.release_data import load_release_data
+from pawl.app.check.waivers import load as load_waivers
 from pawl.check.adapters.manifests.linting import Linter, find_owners
 from pawl.check.lint import render, waive
-from pawl.check.lint.finding import Report
+from pawl.check.lint.finding import RULES, Report
 from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.lint.owners import parse
 from pawl.cli import exit_codes
 from pawl.cli.dash import MAY_BE_DASH
 from pawl.cli.options import OUTPUT, WAIVERS, Corrections
 from pawl.cli.tabular import document
+from pawl.core import user_files
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.waivers import NOT_READ, Waiver, decode
+from pawl.core.model.waivers import NOT_READ
 from pawl.core.release_data.queries import require_known_minor
 
 Output = Literal["text", "json", "sarif", "junit", "markdown"]
@@ -76,16 +78,15 @@ def lint(
         raise ConfigError("pawl lint", ["specify files or directories, or - for standard input"])
     release_data = load_release_data(corrections)
     target = require_known_minor(release_data, kube_version)
-    if waivers is None and Path(WAIVERS).exists():
-        waivers = Path(WAIVERS)
-    rule_waivers = _load_lint_waivers(waivers) if waivers else ()
+    by_rule = load_waivers(WAIVERS, waivers).by_rule
+    rule_waivers = tuple(w for w in by_rule if w.rule in (*RULES, NOT_READ))  # not those of a scan
     codeowners = owners or find_owners(paths)
     root = codeowners.parent if codeowners else Path()
     if root.name in (".github", ".gitlab", "docs"):
         root = root.parent
     linter = Linter(
         ManifestChecker(release_data, target),
-        parse(codeowners.read_text("utf-8", "replace")) if codeowners else None,
+        parse(user_files.read_text(codeowners, errors="replace")) if codeowners else None,
         root=root,
         exclude=exclude,
     )
@@ -112,13 +113,3 @@ def lint(
     sys.stdout.write(out)
     code = report.exit_code
     return exit_codes.DONE if code == exit_codes.FINDINGS and fail_on == "blockers" else code
-
-
-def _load_lint_waivers(file: Path) -> tuple[Waiver, ...]:
-    """Load the waivers for lint rules from a file, ignoring those for scan-only rules."""
-    from pawl.check.lint.finding import RULES
-    from pawl.check.scan.rules import RULES as SCAN_RULES
-    from pawl.core.adapters.yaml_file import read
-
-    waivers = decode(read(file), str(file), rules=SCAN_RULES)
-    return tuple(w for w in waivers if w.rule in (*RULES, NOT_READ))

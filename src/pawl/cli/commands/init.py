@@ -14,6 +14,7 @@ from cyclopts import Parameter
 
 from pawl.cli.dash import MAY_BE_DASH
 from pawl.cli.options import SWITCH
+from pawl.core import user_files
 from pawl.core.adapters.config import access, draft, load_config, local_checks, login
 from pawl.core.adapters.config.semantics import resolve_path
 from pawl.core.adapters.files import write_atomic
@@ -408,7 +409,9 @@ def certificate_files(
     """
     names = ("ca", "cert", "key") if etcd else ()
     files = {base / etcd[name]: text for name, text in zip(names, credentials, strict=True)}
-    conflicts = [f for f, text in files.items() if f.exists() and f.read_text("utf-8") != text]
+    conflicts = [
+        f for f, text in files.items() if f.exists() and user_files.read_bytes(f) != text.encode()
+    ]
     if conflicts and not force:
         raise ConfigError("pawl init", [f"{file}: {FOREIGN_FILE}" for file in conflicts])
     return files
@@ -450,7 +453,9 @@ def _print_summary(output: Path, config: dict[str, Any], notes: Sequence[str]) -
 def _draft_from_host_list(hosts: Path, kubeconfig: Path, cluster: str) -> str:
     """Return a draft pawl.yaml for a list of hosts, without contacting the cluster."""
     try:
-        data = sys.stdin.buffer.read() if str(hosts) == "-" else hosts.read_bytes()
+        data = (
+            user_files.read_standard_input() if str(hosts) == "-" else user_files.read_bytes(hosts)
+        )
     except OSError as error:
         raise ConfigError(str(hosts), [f"cannot be read: {error.strerror}"]) from error
     listed = draft.parse_hosts_csv(data, str(hosts))
@@ -475,7 +480,7 @@ def _save_context(files: list[Path], context: str, output: Path, *, force: bool)
         problem = "pawl saves a kubeconfig with this context next to pawl.yaml; pass -o FILE"
         raise ConfigError("--context" if context else "$KUBECONFIG", [problem])
     content, path = extract_context(files, context), output.parent / "pki" / "kubeconfig"
-    if path.exists() and path.read_bytes() != content and not force:
+    if path.exists() and user_files.read_bytes(path) != content and not force:
         raise ConfigError("pawl init", [f"{path}: {FOREIGN_FILE}"])
     create_ignored(path.parent, CREDENTIALS)
     write_atomic(path, content)

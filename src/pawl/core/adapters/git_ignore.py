@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
+from pawl.core import user_files
 from pawl.core.adapters.files import write_atomic
 from pawl.core.model.settings.config import Config
 
@@ -71,7 +72,7 @@ def ignore_existing(config: Config, path: Path) -> None:
 def _ignore(directory: Path, patterns: Sequence[str]) -> None:
     file = directory / ".gitignore"
     if file.exists():
-        content = file.read_bytes()
+        content = user_files.read_bytes(file)
         lines = os.fsdecode(content).splitlines()
         if "*" not in lines and (missing := [p for p in patterns if p not in lines]):
             write_atomic(file, content + b"\n" + _block(missing), file.stat().st_mode & 0o777)

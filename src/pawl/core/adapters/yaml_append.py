@@ -8,7 +8,10 @@ from pathlib import Path
 
 import yaml
 
+from pawl.core import user_files
+from pawl.core.adapters import yaml_file
 from pawl.core.adapters.files import write_atomic
+from pawl.core.documents.writing import dump
 from pawl.core.model.errors import ConfigError
 
 
@@ -25,14 +28,17 @@ def append_entry(
     """
     path = path.resolve()
     exists = path.exists()
-    text = path.read_bytes().decode(errors="replace") if exists else f"{key}:\n"
-    block = yaml.safe_dump([dict(entry)], sort_keys=False, allow_unicode=True, width=1000)
-    before = _parse(text) if re.search(r"(?m)^\s*[^\s#]", text) else {}  # it may have only comments
-    extended = re.sub(rf"(?m)^{key}: *\[ *\]", f"{key}:", text).rstrip("\n") + "\n"
+    data = user_files.read_bytes(path) if exists else b""
+    original = user_files.decode(data, path)
+    text = original.replace("\r\n", "\n")
+    block = dump([dict(entry)], allow_unicode=True, width=1000)
+    before = _parse(text) or {}
+    extended = re.sub(rf"(?m)^{key}: *(\[ *\]|null\b|~)", f"{key}:", text).rstrip("\n")
+    extended += "\n" if extended else ""
     if isinstance(before, dict) and key not in before:
         extended += f"{key}:\n"
     # The list ends before the next top-level key and the comments above that key.
-    section = re.search(rf"(?m)^{key}:(?s:.*?)(?=^(?:#.*\n|\r?\n)*\w|\Z)", extended)
+    section = re.search(rf"(?m)^{key}:(?s:.*?)(?=^(?:#.*\n|\n)*\w|\Z)", extended)
     start, end = section.span() if section else (0, len(extended))
     first_item = re.search(r"(?m)^( *)- ", extended[start:end])
     indented = re.sub(r"(?m)^(?=.)", first_item[1] if first_item else "", block)
@@ -45,12 +51,15 @@ def append_entry(
     if not is_exact:
         problem = f"cannot be extended automatically. Add this entry under `{key}`:\n{block}"
         raise ConfigError(str(path), [problem])
-    write_atomic(path, extended.encode(), path.stat().st_mode & 0o777 if exists else 0o644)
+    if "\r\n" in original:
+        extended = extended.replace("\n", "\r\n")
+    content = extended.encode(user_files.encoding_of(data))
+    write_atomic(path, content, path.stat().st_mode & 0o777 if exists else 0o644)
 
 
 def _parse(text: str) -> object:
-    """Return the document with all scalars as strings, or None if the text is not valid YAML."""
+    """Return the document, or the error if the text is not valid YAML."""
     try:
-        return yaml.load(text, Loader=yaml.BaseLoader)
-    except yaml.YAMLError:
-        return None
+        return yaml_file.parse(text)
+    except yaml.YAMLError as error:
+        return error

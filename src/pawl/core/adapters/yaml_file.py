@@ -1,12 +1,11 @@
 """Read pawl's own YAML and JSON files, and Ansible's. `pawl.core.documents` reads Kubernetes YAML.
 
-pawl's own formats are read strictly: one document, no duplicate keys, and numbers as in YAML 1.2
-(`0600` is 600, `1:30` is a string). A date such as 2027-01-31 is a string, quoted or not.
+pawl's own formats have one document and no duplicate keys. Their scalars are loaded as text, which
+`typed_values` converts.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,21 +13,13 @@ from typing import Any
 
 import yaml
 
+from pawl.core import user_files
+from pawl.core.adapters.typed_values import typed
 from pawl.core.documents.trees import Loader, check_nesting_depth, describe_encoding_error
 from pawl.core.formats.encrypted import encryption_notice
 from pawl.core.model.errors import ConfigError
 
-_TIMESTAMP = "tag:yaml.org,2002:timestamp"
-_INT, _FLOAT = "tag:yaml.org,2002:int", "tag:yaml.org,2002:float"
-_NUMBERS = {
-    _INT: re.compile(r"(?:[-+]?[0-9]+|0o[0-7]+|0x[0-9a-fA-F]+)$"),
-    _FLOAT: re.compile(
-        r"(?:[-+]?(?:\.[0-9]+|[0-9]+\.[0-9]*)(?:[eE][-+]?[0-9]+)?"
-        r"|[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN))$"
-    ),
-}
-"""The patterns of integers and floats, from the YAML 1.2 core schema (section 10.3.2). A number
-with an exponent needs a decimal point, because `12e45` may be an abbreviated digest."""
+_STRUCTURAL_TAGS = ("tag:yaml.org,2002:null", "tag:yaml.org,2002:merge")
 VAULTED = "<encrypted with Ansible Vault>"
 """The placeholder that replaces a value encrypted with Ansible Vault (`!vault`) when YAML is
 loaded."""
@@ -47,22 +38,40 @@ def invalid_values_as_errors(path: Path) -> Iterator[None]:
         raise ConfigError(str(path), [f"contains an invalid value: {error!s:.300}"]) from error
 
 
-def read(path: Path, *, ansible: bool = False) -> Any:
-    """Parse a YAML or JSON file and return its document.
+def read(path: Path, schema: Any = Any) -> Any:
+    """Parse a YAML or JSON file in one of pawl's formats. Return None if the file is empty.
 
     Args:
         path: The file.
-        ansible: Read it as Ansible does: YAML 1.1, duplicate keys and Ansible's tags are allowed.
+        schema: The type that decides which scalars are numbers or booleans. It is not validated.
 
     Raises:
         ConfigError: The file is unreadable, encrypted or invalid.
     """
+    return typed(_read(path, _Loader), schema)
+
+
+def read_ansible(path: Path) -> Any:
+    """Parse a file as Ansible does: YAML 1.1, with duplicate keys and Ansible's tags."""
+    return _read(path, _AnsibleLoader)
+
+
+def parse(text: str) -> object:
+    """Return the document in one of pawl's formats, with text scalars. Raises `yaml.YAMLError`."""
+    return _parse(text, _Loader)
+
+
+def _parse(text: str, loader: type[_BaseLoader]) -> object:
+    check_nesting_depth(text)
+    return yaml.load(text, Loader=loader)
+
+
+def _read(path: Path, loader: type[_BaseLoader]) -> object:
     try:
-        data = path.read_bytes()
-        if encrypted := encryption_notice(data):
+        text = user_files.read_text(path)
+        if encrypted := encryption_notice(text.encode()):
             raise ConfigError(str(path), [encrypted])
-        check_nesting_depth(data)
-        return yaml.load(data, Loader=_AnsibleLoader if ansible else _Loader)
+        return _parse(text, loader)
     except OSError as error:
         raise ConfigError(str(path), [f"cannot be read: {error.strerror}"]) from error
     except (yaml.YAMLError, RecursionError) as error:
@@ -108,14 +117,9 @@ class _Loader(_BaseLoader):
     """The YAML loader for pawl's own file formats, such as pawl.yaml."""
 
     yaml_implicit_resolvers = {  # noqa: RUF012 (PyYAML's own way)
-        first: [(tag, pattern) for tag, pattern in resolvers if tag not in (_TIMESTAMP, *_NUMBERS)]
-        + [*_NUMBERS.items()]
+        first: [(tag, pattern) for tag, pattern in resolvers if tag in _STRUCTURAL_TAGS]
         for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
     }
-
-    def construct_integer(self, node: Any) -> int:
-        text = self.construct_scalar(node)
-        return int(text, 0 if text.startswith(("0o", "0x")) else 10)
 
     def construct_mapping(self, node: Any, deep: bool = False) -> dict[Any, Any]:
         seen: set[str] = set()
@@ -136,7 +140,6 @@ class _AnsibleLoader(_BaseLoader):
         return node.value if isinstance(node.value, str) else ""
 
 
-_Loader.add_constructor(_INT, _Loader.construct_integer)
 _AnsibleLoader.add_multi_constructor("!", _AnsibleLoader.construct_tagged)
 
 

@@ -10,6 +10,7 @@ from typing import TypeVar
 import msgspec
 import yaml
 
+from pawl.core import user_files
 from pawl.core.documents.yaml_tree import Tree, UnknownAlias
 from pawl.core.formats.encrypted import SOPS_NOTICE, encryption_notice
 from pawl.core.formats.yaml_header import Lines
@@ -31,25 +32,24 @@ class Unparsable(Exception):
         super().__init__(message)
 
 
-_UTF16 = (b"\xff\xfe", b"\xfe\xff")
 _POINTER = b"version https://git-lfs.github.com/spec/"
 
 
 def utf8(data: bytes) -> bytes:
-    """Convert the content of a file to UTF-8, or raise `Unparsable` if it is not usable text.
+    """Return a file's content as UTF-8 without a byte order mark, or raise `Unparsable`.
 
-    UTF-16 is accepted because output redirection in Windows PowerShell produces it.
+    Invalid bytes remain, so that they make only their own document unreadable.
     """
     # A SOPS file whose apiVersion and kind are readable can still be checked.
     if encrypted := encryption_notice(data, partial=_is_opaque(data)):
         raise Unparsable(encrypted, 1)
     if data.startswith(_POINTER):
         raise Unparsable("is a Git LFS pointer, not the actual file; run git lfs pull", 1)
-    if not data.startswith(_UTF16):
+    if user_files.encoding_of(data) == "utf-8":
         return data
     try:
-        return data.decode("utf-16").encode()
-    except UnicodeDecodeError as error:
+        return user_files.decode(data, "", "surrogateescape").encode(errors="surrogateescape")
+    except OSError as error:
         raise Unparsable("starts with a UTF-16 byte order mark but is not UTF-16", 1) from error
 
 

@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from pawl.core import user_files
 from pawl.core.kubeconfig.files import kubeconfig_error, merge_context
 from pawl.core.kubeconfig.proxies import DEFAULT_PORTS, environment_proxy
 from pawl.core.kubeconfig.tls import client_context, expiry_problem, load_key_pair
@@ -96,7 +97,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
         """Return the bearer token, or "". A token file is reread each time because it can
         rotate."""
         return (
-            Path(self.user.token_file).read_text("utf-8")
+            user_files.read_text(self.user.token_file)
             if self.user.token_file
             else self.user.token or ""
         ).strip()
@@ -173,7 +174,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     def _pem(self, data: str | None, name: str | None) -> str:
         if data:
             return base64.b64decode(data).decode()
-        return Path(name).read_text("utf-8") if name else ""
+        return user_files.read_text(name) if name else ""
 
 
 def current_context(path: Path) -> Context:

@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from pawl.core.documents.trees import Unparsable
+from pawl.core import user_files
+from pawl.core.documents.trees import Unparsable, utf8
 from pawl.core.documents.values import documents
 from pawl.core.documents.writing import dump
 from pawl.core.model.errors import ConfigError
@@ -37,12 +38,13 @@ def kubeconfig_files(given: Path | None) -> list[Path]:
 def read_document(path: Path) -> dict[str, Any]:
     """Parse a kubeconfig file, which may be empty. Raise `ConfigError` if it is unreadable."""
     try:
-        found = documents(path.read_bytes(), keep_nulls=True)
+        found = documents(utf8(user_files.read_bytes(path)), keep_nulls=True)
         document: object = next((each for _, each in found), {})
     except OSError as error:
         raise kubeconfig_error(path, error) from error
     except Unparsable as error:
-        raise ConfigError(str(path), [_INVALID]) from error
+        problem = f"is not a valid kubeconfig: line {error.line}: {error}"
+        raise ConfigError(str(path), [problem]) from error
     if not isinstance(document, dict):
         raise ConfigError(str(path), [_INVALID])
     return document

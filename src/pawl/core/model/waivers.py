@@ -123,15 +123,17 @@ def decode(
     Args:
         data: The parsed document.
         where: The name of the file, for error messages.
-        codes: The valid finding codes. If empty, entries with a code are skipped.
-        rules: The valid lint and scan rules. If empty, entries with a rule are skipped.
+        codes: The valid finding codes.
+        rules: The valid lint and scan rules.
 
     Raises:
         ConfigError: Lists all invalid entries.
     """
-    if isinstance(data, dict) and data.keys() == {ACKNOWLEDGMENTS}:
+    items = data
+    if isinstance(data, dict) and ("waivers" in data or data.keys() <= {ACKNOWLEDGMENTS}):
+        items = data.get("waivers")
+    if items is None:
         return ()
-    items = data.get("waivers") if isinstance(data, dict) else data
     if not isinstance(items, list):
         raise ConfigError(
             where, ["expected a list under `waivers`; see docs/reference/findings.md, Waivers"]
@@ -146,8 +148,6 @@ def decode(
             continue
         if bool(waiver.code) == bool(waiver.rule):
             problems.append(f"waiver {number}: set either `code` or `rule`")
-        elif not (codes if waiver.code else rules):
-            continue
         elif problem := _code_error(waiver, codes) if waiver.code else _rule_error(waiver, rules):
             problems.append(f"waiver {number}: {problem}")
         if not waiver.owner.strip() or not waiver.reason.strip():

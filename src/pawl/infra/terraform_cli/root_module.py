@@ -14,6 +14,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from pawl.core import user_files
 from pawl.core.adapters.files import write_atomic
 from pawl.core.model.errors import NEXT_ACTION, StepFailed
 from pawl.core.model.settings.config import Config
@@ -155,7 +156,7 @@ class RootModule:
                     file.name.endswith((".tf", ".tf.json", ".tofu", ".tofu.json"))
                     and file.is_file()
                 ):
-                    text = file.read_text("utf-8", "replace")
+                    text = user_files.read_text(file, user_files.MAX_DATA_BYTES, "replace")
                     if resource_type in text and _LIFECYCLE.search(text):
                         return True
         return False
@@ -218,7 +219,10 @@ class RootModule:
             text = self._read_variables(group.variables_for(version))[file]
             with _editing(file):
                 mode = stat.S_IMODE(file.stat().st_mode) if file.exists() else 0o644
-                write_atomic(file.resolve(), text.encode("utf-8"), mode)
+                encoding = user_files.encoding_of(
+                    user_files.read_bytes(file) if file.exists() else b""
+                )
+                write_atomic(file.resolve(), text.encode(encoding, "surrogateescape"), mode)
 
     def _is_named_for_cluster(self, file: Path) -> bool:
         """Return whether one of `var_files`, or its directory, has the name of the cluster or of
@@ -262,7 +266,7 @@ class RootModule:
         files, texts = [*self._automatic_files(), *given], {}
         for file in files:
             with _editing(file), suppress(FileNotFoundError):
-                texts[file] = file.read_bytes().decode("utf-8")
+                texts[file] = user_files.read_text(file, errors="surrogateescape")
         own = [files[0], *given, *filter(self._is_named_for_cluster, given)][-1]
         for name, value in values.items():
             target, is_current = own, False

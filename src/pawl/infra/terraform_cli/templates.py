@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from pawl.core import user_files
 from pawl.core.model.actions import PublishTemplate
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
@@ -114,6 +115,6 @@ class TerraformTemplates:
         names = (*" ".join(command).split(), *command, shutil.which(command[0]) or "", *recipes)
         for path in (self._directory / name for name in names):
             with suppress(OSError):
-                if path.is_file() and path.stat().st_size <= MAX_SCRIPT_BYTES:
-                    texts.append(path.read_bytes())
+                if path.is_file():
+                    texts.append(user_files.read_bytes(path, MAX_SCRIPT_BYTES))
         return any(map(_TERRAFORM.search, texts))

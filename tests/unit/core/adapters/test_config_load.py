@@ -197,9 +197,9 @@ def test_invalid_pace_settings_are_reported(valid_config: dict[str, Any], tmp_pa
         "policy.pace.setle: unknown key; did you mean `settle`?",
         "policy.pace.max_starts_ratio: invalid value `1.5`; expected a number ≥ 0 and ≤ 1 "
         "(default: 0.05)",
-        "policy.pace.settle: invalid value `nan`; expected a duration ≥ 0s and ≤ 1d, such as 90s, "
+        "policy.pace.settle: invalid value `.nan`; expected a duration ≥ 0s and ≤ 1d, such as 90s, "
         "15m or 1h30m (default: 10s)",
-        "policy.pace.unschedulable_timeout: invalid value `inf`; expected a duration ≥ 0s and "
+        "policy.pace.unschedulable_timeout: invalid value `.inf`; expected a duration ≥ 0s and "
         "≤ 1d, such as 90s, 15m or 1h30m (default: 1m)",
     )
 
@@ -309,7 +309,7 @@ def test_duplicate_key_is_rejected(tmp_path: Path) -> None:
 )
 def test_invalid_yaml_reports_the_location(text: bytes, error: str, tmp_path: Path) -> None:
     (tmp_path / "pawl.yaml").write_bytes(text)
-    with pytest.raises(ConfigError, match="is not YAML: ") as refused:
+    with pytest.raises(ConfigError, match=r"is not YAML: |cannot be read: ") as refused:
         load_config(tmp_path / "pawl.yaml")
     assert error in str(refused.value)
 
@@ -434,7 +434,6 @@ def test_invalid_concurrency_limit_names_the_valid_forms(
     ("versions", "error"),
     [
         ({}, "set either `version` or `versions`"),
-        ({1.30: "1.30.0"}, "quote the Kubernetes versions"),
         ({"1.33.1": "1.33.0"}, "is not a Kubernetes minor version"),
         ({"1.33": "latest"}, "is not a release version"),
         ({"1.33": "2.0.0", "1.34": "1.0.0"}, "has an older add-on version"),

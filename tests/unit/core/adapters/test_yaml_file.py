@@ -28,12 +28,14 @@ api: {endpoint: "https://127.0.0.1:6443", kubeconfig: kubeconfig}
         ("0x1f", 31),
         ("1.5e3", 1500.0),
         (".5", 0.5),
-        *((text, text) for text in ("1:30", "1:30.5", "0x_", "12e45", "1.2.3")),
+        ("1e+07", 1e7),
+        ('"22"', 22),
+        *((text, text) for text in ("1:30", "1:30.5", "0x_", "1.2.3")),
     ],
 )
 def test_numbers_follow_yaml_1_2(tmp_path: Path, text: str, value: object) -> None:
     (path := tmp_path / "file.yaml").write_text(f"a: {text}\n")
-    assert read(path) == {"a": value}
+    assert read(path, dict[str, float]) == {"a": value}
 
 
 @pytest.mark.parametrize(
@@ -42,7 +44,7 @@ def test_numbers_follow_yaml_1_2(tmp_path: Path, text: str, value: object) -> No
         ("state: !!bool x", "line 6: the value is not a valid bool"),
         ("state: !!timestamp x", "not a valid timestamp"),
         ("state: !!map x", "not a valid map"),
-        (f"state: {'9' * 5000}", "not a valid int"),
+        (f"policy: {{soak: {{node: {'9' * 5000}}}}}", "policy.soak.node: invalid value"),
         ("state: ~nobody9/x", "`~nobody9/x` refers to an unknown user's home directory"),
         (f"artifacts: {{packages_key: {'a' * 5000}}}", "too long|no file at"),
         ('store: "postgresql://[::1"', "invalid value"),

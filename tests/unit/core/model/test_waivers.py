@@ -120,15 +120,9 @@ def test_all_waiver_file_errors_are_reported_together() -> None:
         accept.decode({"waiver": []}, "waivers.yaml", set(Code))
 
 
-def test_unquoted_date_stays_a_string_and_lint_entries_are_skipped(
-    tmp_path: Path,
-) -> None:
+def test_unquoted_date_stays_a_string(tmp_path: Path) -> None:
     file = tmp_path / "waivers.yaml"
-    file.write_text(
-        "waivers:\n"
-        "- {rule: api-removed, owner: a, expires: 2027-01-31, reason: b}\n"
-        "- {code: PAWL-U001, owner: a, expires: 2027-01-31, reason: b}\n"
-    )
+    file.write_text("waivers:\n- {code: PAWL-U001, owner: a, expires: 2027-01-31, reason: b}\n")
     (waiver,) = accept.decode(read(file), str(file), set(Code))
     assert waiver.expires == "2027-01-31"
 

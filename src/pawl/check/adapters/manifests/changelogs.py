@@ -7,6 +7,7 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
+from pawl.core import user_files
 from pawl.core.adapters.download_retries import REQUIRED, RetryPolicy
 from pawl.core.adapters.files import cache_home, write_atomic
 from pawl.core.adapters.pages import fetch_page
@@ -82,15 +83,15 @@ def read(
 
 def _text(path: Path) -> str:
     try:
-        return _decoded(path.read_bytes(), str(path))
+        return _decoded(user_files.read_bytes(path), str(path))
     except OSError as error:
         raise Unreachable(f"{path} cannot be read: {error.strerror}") from error
 
 
 def _decoded(data: bytes, where: str) -> str:
     try:
-        return data.decode("utf-8-sig")
-    except UnicodeDecodeError as error:
+        return user_files.decode(data, where)
+    except OSError as error:
         raise Unreachable(f"{where} is not UTF-8") from error
 
 

@@ -8,6 +8,8 @@ import zlib
 from collections.abc import Iterator
 from pathlib import Path
 
+from pawl.core import user_files
+
 PACKAGE_SUFFIX = ".tgz"
 CHART_ENTRIES = re.compile(
     r"templates|charts|crds|files|tests|ci|(?:Chart|requirements|.*values.*)\.ya?ml"
@@ -45,7 +47,7 @@ def is_chart(path: str, *, if_unreadable: bool = False) -> bool:
 def is_library(path: str) -> bool:
     """Return whether the path is a library chart, which helm refuses to render."""
     chart_yaml = Path(path, "Chart.yaml")
-    return chart_yaml.is_file() and bool(_LIBRARY.search(chart_yaml.read_bytes()))
+    return bool(_LIBRARY.search(user_files.read_if_possible(chart_yaml)))
 
 
 def checked_api_versions(path: str) -> frozenset[str]:
@@ -56,7 +58,7 @@ def checked_api_versions(path: str) -> frozenset[str]:
     found = {
         match.decode(errors="replace")
         for file in _in_templates(path)
-        for match in _CAPABILITY_CHECK.findall(file.read_bytes())
+        for match in _CAPABILITY_CHECK.findall(user_files.read_if_possible(file))
     }
     return frozenset("/".join(name.split("/")[:2]) for name in found)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import shlex
-import sys
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING
 from pawl.check.adapters.manifests import charts, kustomize
 from pawl.check.lint.finding import NotRead
 from pawl.check.lint.versions import Versions
+from pawl.core import user_files
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.path_patterns import matches
 from pawl.core.model.plural import abbreviate, counted
@@ -70,7 +70,10 @@ class ManifestFinder(ABC):
         for path in paths:
             before = self._input_count()
             if path == "-":
-                self.standard_input(sys.stdin.buffer.read())
+                try:
+                    self.standard_input(user_files.read_standard_input(user_files.MAX_DATA_BYTES))
+                except OSError as error:
+                    self._report_unreadable(path, f"cannot be read: {error.strerror}")
             else:
                 self.path(os.path.normpath(path))
             if before == self._input_count() and not charts.is_chart(path):
@@ -187,8 +190,7 @@ class ManifestFinder(ABC):
 
     def file(self, path: str) -> None:
         try:
-            with open(path, "rb") as handle:
-                data = handle.read()
+            data = user_files.read_bytes(path, user_files.MAX_DATA_BYTES)
         except OSError as error:
             self._report_unreadable(path, f"cannot be read: {error.strerror}")
             return

@@ -17,6 +17,7 @@ from pawl.check.adapters.manifests.files import display_path
 from pawl.check.adapters.manifests.version_selectors import Selection, Selections
 from pawl.check.lint import fix
 from pawl.check.lint.finding import LintFinding
+from pawl.core import user_files
 
 _NOT_PLAIN = (
     "not fixed: the apiVersion is not a plain value that belongs only to this object "
@@ -94,8 +95,8 @@ class ManifestFixer:
         why = _NOT_PLAIN
         real = os.path.realpath(self._files[path])
         try:
-            with open(real, "rb") as handle:
-                new, locations = fix.rewrite(handle.read(), [findings[n] for n in numbers])
+            old = user_files.read_bytes(real, user_files.MAX_DATA_BYTES)
+            new, locations = fix.rewrite(old, [findings[n] for n in numbers])
             if not os.access(os.path.dirname(real), os.W_OK):
                 raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
             if write and locations:

@@ -6,6 +6,7 @@ import functools
 import os
 import re
 
+from pawl.core import user_files
 from pawl.core.documents.trees import Unparsable, from_yaml
 from pawl.core.formats.yaml_node import nodes_at
 
@@ -44,7 +45,7 @@ def first_unread_source(path: str, read: frozenset[str]) -> str:
         read: The real paths of the files that were read.
     """
     try:
-        documents = list(from_yaml(content(path)))
+        documents = list(from_yaml(user_files.read_if_possible(path)))
     except Unparsable:
         return "its resources"
     for document in documents:
@@ -90,7 +91,7 @@ def _files(
     found = set()
     for name in NAMES:
         try:
-            documents = list(from_yaml(content(os.path.join(directory, name))))
+            documents = list(from_yaml(user_files.read_if_possible(os.path.join(directory, name))))
         except Unparsable:
             continue
         for field_path in field_paths:
@@ -103,17 +104,3 @@ def _files(
                     if file and isinstance(file.value, str) and file.value.isprintable():
                         found.add(os.path.realpath(os.path.join(directory, file.value)))
     return frozenset(found)
-
-
-def content(path: str) -> bytes:
-    """Read a file that a kustomization references; return b"" if it is not a readable regular file.
-
-    Reading a pipe would block, and reading a device might never finish.
-    """
-    try:
-        if not os.path.isfile(path):
-            return b""
-        with open(path, "rb") as handle:
-            return handle.read()
-    except OSError:
-        return b""

@@ -14,6 +14,7 @@ from pawl.check.adapters.manifests.streams import ManifestReader, documents_in
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.lint.owners import Owners
+from pawl.core import user_files
 from pawl.core.formats.yaml_header import Lines, Peek, peek, split
 from pawl.core.formats.yaml_node import Node, from_python
 from pawl.core.model.findings import Severity
@@ -124,7 +125,11 @@ class Linter(ManifestReader):
         ]
         for template in charts.templates(path):
             if rendered is None or template not in rendered:
-                data = Path(template).read_bytes()
+                try:
+                    data = user_files.read_bytes(template, user_files.MAX_DATA_BYTES)
+                except OSError as error:
+                    self._report_unreadable(template, f"cannot be read: {error.strerror}")
+                    continue
                 lines = Lines(data)
                 for chunk in split(data):
                     seen = peek(chunk)

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any
 
 from pawl.check.adapters.manifests.charts import PACKAGE_SUFFIX, is_library
+from pawl.core import user_files
 from pawl.core.adapters.call_log import run_logged
 from pawl.core.documents.trees import Unparsable
 from pawl.core.documents.values import first_mapping
@@ -203,7 +204,9 @@ def _unpack(package: str, directory: Path) -> Path:
 
 def _load_mapping(file: Path) -> dict[str, Any]:
     try:
-        return first_mapping(file.read_bytes())
+        return first_mapping(user_files.read_bytes(file))
+    except OSError as error:
+        raise RenderError(f"{file.name} cannot be read: {error.strerror}") from error
     except Unparsable as error:
         raise RenderError(f"{file.name} is not valid YAML: {error}") from error
 

@@ -17,6 +17,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from pawl.check.adapters.manifests import kustomize
+from pawl.core import user_files
 from pawl.core.documents.trees import Unparsable, from_yaml
 from pawl.core.formats.yaml_node import Node, nodes_at
 from pawl.core.model.facts.flags import parse_bool
@@ -228,7 +229,7 @@ def _renames(patch: Node, file: str) -> bool:
     of the patch file."""
     texts = [patch.text("patch"), patch.text("jsonOp")]
     texts += (n.text() for n in nodes_at(patch, "patch[].path"))
-    patch_text = b"\n".join((*(text.encode() for text in texts), kustomize.content(file)))
+    patch_text = b"\n".join((*(text.encode() for text in texts), user_files.read_if_possible(file)))
     return bool(patch.get("options", "allowNameChange") or _RENAMES.search(patch_text))
 
 
@@ -244,7 +245,7 @@ def _fields(node: Node) -> dict[str, Node]:
 
 def _read(path: str, prefilter: re.Pattern[bytes] | None = None) -> list[Node]:
     """Return a file's YAML documents, or [] if it is unreadable or does not match `prefilter`."""
-    data = kustomize.content(path)
+    data = user_files.read_if_possible(path)
     return [*_documents(data)] if prefilter is None or prefilter.search(data) else []
 
 

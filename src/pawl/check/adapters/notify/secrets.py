@@ -9,6 +9,7 @@ import stat
 from collections.abc import Mapping
 from pathlib import Path
 
+from pawl.core import user_files
 from pawl.core.model.errors import ConfigError
 
 _GROUP_AND_OTHER_BITS = stat.S_IRWXG | stat.S_IRWXO
@@ -49,10 +50,9 @@ def load_url(notifier: str, file: str, variable: str, environment: Mapping[str, 
     path = Path(file)
     try:
         mode = path.stat().st_mode
-        value = path.read_text(encoding="utf-8-sig").strip()
-    except (OSError, UnicodeDecodeError) as error:
-        reason = getattr(error, "strerror", None) or "the file is not UTF-8 text"
-        raise ConfigError(where, [f"url_file {path} cannot be read: {reason}"]) from None
+        value = user_files.read_text(path).strip()
+    except OSError as error:
+        raise ConfigError(where, [f"url_file {path} cannot be read: {error.strerror}"]) from None
     if mode & _GROUP_AND_OTHER_BITS:
         raise ConfigError(
             where, [f"url_file {path} is accessible to other users; run chmod 600 {path}"]

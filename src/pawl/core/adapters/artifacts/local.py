@@ -14,6 +14,7 @@ from pathlib import Path
 
 import anyio
 
+from pawl.core import user_files
 from pawl.core.adapters.artifacts.catalog import Component
 from pawl.core.adapters.artifacts.source import (
     RELEASE_DATA,
@@ -88,7 +89,7 @@ class LocalDirectory:
         """
         checksum_file = directory / "SHA256SUMS"
         local_checksums = (
-            parse_checksums(checksum_file.read_text("utf-8", "replace"))
+            parse_checksums(user_files.read_text(checksum_file, errors="replace"))
             if checksum_file.is_file()
             else {}
         )

@@ -21,7 +21,7 @@ def problems_of(data: Mapping[str, Any]) -> Iterator[str]:
         "load_balancer.address": balancer.get("address"),
     }
     if data.get("ssh") is None and (user := next((k for k, v in needs_ssh.items() if v), "")):
-        yield f"ssh: is missing; add it, or remove `{user}`, which requires SSH"
+        yield f"ssh: is missing or empty, but `{user}` requires SSH; `ssh: {{}}` uses the defaults"
     if hosts and "control-plane" not in roles:
         yield _missing_role("control-plane")
     if "control-plane" in in_place and section(data, "api").get("direct") is False:

@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from pawl.core import user_files
 from pawl.core.adapters import yaml_file
 from pawl.core.formats.encrypted import encryption_notice
 from pawl.core.model.errors import ConfigError
@@ -110,10 +111,10 @@ class _VariableDirectory:
             candidates = (self._entries.get(name + suffix) for suffix in ("", *_YAML_SUFFIXES))
             entry = next(filter(None, candidates), None)  # Ansible reads only the first match
             for file in _variable_files(entry) if entry else ():
-                if encryption_notice(file.read_bytes()):
+                if encryption_notice(user_files.read_bytes(file)):
                     encrypted.append(str(file))
                 else:
-                    variables |= _scalars(yaml_file.read(file, ansible=True))
+                    variables |= _scalars(yaml_file.read_ansible(file))
             self._loaded[name] = variables, encrypted
         return self._loaded[name]
 
@@ -135,7 +136,7 @@ class _Inventory:
     def load(self, path: Path) -> None:
         """Add an INI or YAML inventory file."""
         try:
-            data = path.read_bytes()
+            data = user_files.read_bytes(path)
         except OSError as error:
             raise ConfigError(str(path), [f"cannot be read: {error.strerror}"]) from error
         if encrypted := encryption_notice(data):
@@ -143,7 +144,7 @@ class _Inventory:
         text = data.decode("utf-8-sig", errors="replace")
         dynamic = text.startswith("#!")
         if not dynamic and (path.suffix in _YAML_SUFFIXES or _YAML.search(text)):
-            groups = as_mapping(yaml_file.read(path, ansible=True))
+            groups = as_mapping(yaml_file.read_ansible(path))
             dynamic = isinstance(groups.get("plugin"), str)
             self._load_yaml(groups)
         elif not dynamic:

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from pawl.core import user_files
 from pawl.core.adapters.config import semantics
 from pawl.core.adapters.config.semantics import resolve_path
 from pawl.core.kubeconfig.context import current_context
@@ -118,7 +119,7 @@ def _key_pair_problems(section: str, cert: Path, key: Path) -> Iterator[str]:
     except OSError as error:
         yield f"{section}.cert: {cert} or {key} cannot be read: {error.strerror}"
     else:
-        if why := expiry_problem(cert.read_text("utf-8")):
+        if why := expiry_problem(user_files.read_text(cert, errors="replace")):
             yield f"{section}.cert: {cert} {why}"
 
 

@@ -9,10 +9,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, cast, get_args
 
-import yaml
-
+from pawl.core import user_files
 from pawl.core.adapters.config.structure import spelling_hint
-from pawl.core.documents.trees import Unparsable, utf8
+from pawl.core.documents.writing import dump
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.config import sanitize_cluster_name
 from pawl.core.model.settings.machines import HostConfig, Role
@@ -30,10 +29,12 @@ def parse_hosts_csv(data: bytes, where: str) -> tuple[HostConfig, ...]:
     """
     hosts: list[HostConfig] = []
     problems: list[str] = []
-    try:  # spreadsheets and PowerShell write a byte order mark
-        rows = list(csv.reader(io.StringIO(utf8(data).decode("utf-8-sig"))))
-    except (Unparsable, UnicodeDecodeError, csv.Error) as error:
-        raise ConfigError(where, [f"is not UTF-8 text: {error}"]) from error
+    try:
+        rows = list(csv.reader(io.StringIO(user_files.decode(data, where), newline="")))
+    except OSError as error:
+        raise ConfigError(where, [f"cannot be read: {error.strerror}"]) from error
+    except csv.Error as error:
+        raise ConfigError(where, [f"is not a CSV file: {error}"]) from error
     for number, row in enumerate(rows, start=1):
         cells = [c.strip() for c in row]
         if not any(cells) or cells[0].startswith("#"):
@@ -72,16 +73,15 @@ def render_config(data: Mapping[str, Any], notes: Sequence[str]) -> str:
     )
     hosts = "".join(f"- {_line(host)}\n" for host in data.get("hosts", ()))
     hosts = hosts and f"hosts:\n{hosts}"
-    head = yaml.safe_dump({"cluster": data["cluster"]})
+    head = dump({"cluster": data["cluster"]})
     rest = {key: value for key, value in data.items() if key not in ("cluster", "hosts")}
-    sections = yaml.safe_dump(rest, sort_keys=False, width=1 << 20)
+    sections = dump(rest, width=1 << 20)
     return f"# Written by `pawl init`.\n{comments}{head}{hosts}{sections}"
 
 
 def _line(host: Mapping[str, Any]) -> str:
     """Return a host as YAML on one line."""
-    text = yaml.safe_dump(dict(host), sort_keys=False, default_flow_style=True, width=1 << 20)
-    return str(text).strip()
+    return dump(dict(host), default_flow_style=True, width=1 << 20).strip()
 
 
 TODO = (

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from pawl.core import user_files
 from pawl.core.model.errors import ConfigError
 
 VARIABLE = "PAWL_CONFIG"
@@ -51,7 +52,7 @@ def find_config(given: Path | str | None) -> Path:
 
 def is_demo_config(path: Path) -> bool:
     try:
-        return path.is_file() and path.read_bytes().startswith(DEMO_HEADER.encode())
+        return path.is_file() and user_files.read_text(path).startswith(DEMO_HEADER.rstrip())
     except OSError:
         return False
 

@@ -73,7 +73,7 @@ def _checksum_file(directory: Path) -> Path | None:
 
 def _releases(directory: Path, architectures: Collection[str]) -> dict[str, set[str]]:
     file = _checksum_file(directory)
-    tables = ansible.as_mapping(yaml_file.read(file, ansible=True) if file else None)
+    tables = ansible.as_mapping(yaml_file.read_ansible(file) if file else None)
     if _TABLES["kube_version"] not in tables:
         problem = (
             "has no Kubespray checksums. Set kubespray.directory in pawl.yaml (`pawl init "

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from pawl.core import user_files
 from pawl.core.adapters.config.load import load_config
 from pawl.core.adapters.config.renamed import ClusterRenamed
 from pawl.core.adapters.config.semantics import resolve_path
@@ -52,7 +53,7 @@ def _journal_only_config(path: Path, previous_name: str) -> Config | None:
     merge. `previous_name` is the old name of a cluster that was renamed during an unfinished run.
     """
     try:
-        lines = _LINE.findall(path.read_text("utf-8", "replace"))
+        lines = _LINE.findall(user_files.read_text(path, errors="replace"))
     except OSError:
         return None
     settings = {key: value for key, _, value in lines}

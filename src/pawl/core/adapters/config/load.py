@@ -28,7 +28,7 @@ def load_config(path: Path, *, offline: bool = False) -> Config:
         ConfigError: The file is invalid. All errors are reported together.
     """
     with invalid_values_as_errors(path):
-        config = parse_config(read(path), path, offline=offline)
+        config = parse_config(read(path, Config), path, offline=offline)
         check_name(config, path)
     ignore_existing(config, path)
     return config

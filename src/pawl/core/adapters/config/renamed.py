@@ -10,6 +10,7 @@ import re
 from contextlib import closing, suppress
 from pathlib import Path
 
+from pawl.core import user_files
 from pawl.core.model import replay, run_state
 from pawl.core.model.errors import ConfigError, JournalLost
 from pawl.core.model.settings.config import Config
@@ -59,7 +60,7 @@ def _has_multiple_clusters(folder: Path) -> bool:
     found = 0
     for file in folder.glob("*.y*ml"):
         with suppress(OSError):  # for example, a file of another user
-            found += bool(_CLUSTER.search(file.read_text("utf-8", "replace")))
+            found += bool(_CLUSTER.search(user_files.read_text(file, errors="replace")))
         if found > 1:
             return True
     return False

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from pawl.core import user_files
 from pawl.core.adapters.config.load import load_config
 from pawl.core.model.settings.config import Config
 
@@ -25,7 +26,7 @@ class ScheduleFile:
         Raises:
             ConfigError: The file is invalid.
         """
-        if (text := _text(self._path)) == self._text:
+        if (text := user_files.read_if_possible(self._path)) == self._text:
             return config
         found = load_config(self._path, offline=True).policy.schedule
         known, self._schedule, self._text = self._schedule, found, text
@@ -33,10 +34,3 @@ class ScheduleFile:
             return config
         policy = replace(config.policy, window=found.windows, freeze=found.freezes)
         return replace(config, policy=policy)
-
-
-def _text(file: Path) -> bytes:
-    try:
-        return file.read_bytes()
-    except OSError:
-        return b""  # loading the file reports the error

@@ -340,9 +340,6 @@ def _terraform_problems(at: str, parent: Mapping[str, Any]) -> Iterator[str]:
 def _add_on_problems(add_ons: list[Any]) -> Iterator[str]:
     names: set[str] = set()
     for index, each in enumerate(add_ons):
-        versions = section(each, "versions") if isinstance(each, Mapping) else {}
-        if not all(isinstance(minor, str) for minor in versions):  # YAML reads 1.30 as 1.3
-            yield f'add_ons[{index}].versions: quote the Kubernetes versions, as in "1.30"'
         with contextlib.suppress(msgspec.ValidationError):
             add_on, at = convert(each, AddOnConfig), f"add_ons[{index}]"
             if (name := name_of(add_on.workload)) in names:

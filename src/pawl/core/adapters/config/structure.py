@@ -135,6 +135,8 @@ def _check_value(
         # A string setting may contain a secret, so its value is not repeated in the message.
         if isinstance(value, str | int | float) and not _accepts_text(hint):
             what = f"invalid value `{value}`"
+        elif value is None:
+            what = "is empty"
         if info is not None and not info.required and info.default not in (msgspec.NODEFAULT, None):
             fix += f" (default: {_format_default(info.default, hint)})"
         found.append(f"{path}: {what[:1].lower()}{what[1:]}; {fix}")
@@ -267,7 +269,7 @@ def limits_of(hint: Any) -> str:
 def _describe_type(value: object) -> str:
     if value is None:
         return "empty"
-    return {list: "a list", str: "a string", bool: "a boolean"}.get(type(value), "a number")
+    return "a list" if isinstance(value, list) else "a single value"
 
 
 def _format_default(value: object, hint: Any) -> str:

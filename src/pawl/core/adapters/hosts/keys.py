@@ -11,10 +11,10 @@ import os
 from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import lru_cache
-from pathlib import Path
 
 import asyncssh
 
+from pawl.core import user_files
 from pawl.core.adapters.hosts.routes import Route
 
 KEY_TYPES = ("ecdsa", "ed25519", "rsa")
@@ -101,7 +101,7 @@ def host_keys(route: Route) -> HostKeys:
     """Return the entries of the route's known_hosts files that apply to its host."""
     found: HostKeys = ([], [], [])
     for file in filter(os.path.isfile, route.known_hosts):
-        known = _parse_known_hosts(Path(file).read_text("utf-8", "replace"))
+        known = _parse_known_hosts(user_files.read_text(file, user_files.MAX_DATA_BYTES, "replace"))
         for name in dict.fromkeys(route.key_names):
             matched = known.match(name, "", None if route.port == 22 else route.port)
             for keys, more in zip(found, matched[:3], strict=True):

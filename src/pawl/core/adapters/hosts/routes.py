@@ -16,12 +16,12 @@ from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property
-from pathlib import Path
 
 import anyio
 import msgspec
 from msgspec.structs import replace
 
+from pawl.core import user_files
 from pawl.core.model.endpoints import is_host, with_port
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.settings.access import SshConfig
@@ -251,7 +251,7 @@ def _known_hosts(options: dict[str, str]) -> list[str]:
 def _lines(file: str, depth: int = 0) -> Iterator[tuple[str, list[str]]]:
     """Yield the option and values of each line in an OpenSSH configuration and its includes."""
     with suppress(OSError):
-        for line in Path(file).read_text("utf-8", "replace").splitlines():
+        for line in user_files.read_text(file, errors="replace").splitlines():
             with suppress(ValueError):  # `ssh -G` reports syntax errors.
                 option, value, *more = shlex.split(line.replace("=", " ", 1), comments=True)
                 yield option.lower(), [value, *more]

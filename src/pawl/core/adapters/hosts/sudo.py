@@ -15,8 +15,8 @@ import sys
 import threading
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import cache
-from pathlib import Path
 
+from pawl.core import user_files
 from pawl.core.adapters.hosts.remote_output import RemoteResult
 from pawl.core.model.environment import SUDO_PASSWORD_VARIABLE
 from pawl.core.model.errors import ConfigError, InspectionFailed
@@ -113,7 +113,8 @@ def read_password(ssh: SshConfig, cluster: str, environment: Mapping[str, str] =
     password = environment.get(SUDO_PASSWORD_VARIABLE, "")
     if file := ssh.sudo_password_file:
         try:
-            password = os.fsdecode(Path(file).read_bytes())
+            text = user_files.read_text(file, errors="surrogateescape")
+            password = os.fsdecode(text.encode(errors="surrogateescape"))  # in any locale
         except OSError as error:
             raise ConfigError(file, [f"cannot be read: {error.strerror}"]) from error
     if not password and ssh.ask_sudo_password and _can_prompt():

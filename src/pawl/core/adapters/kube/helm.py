@@ -11,6 +11,7 @@ import base64
 import binascii
 import gzip
 import re
+import shlex
 import zlib
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
@@ -184,7 +185,13 @@ async def fetch(client: KubeClient, revision: Revision) -> Release:
     try:
         release = unpack(payload, encoded=revision.storage == "Secret")
     except ValueError as error:
-        message = f"{revision.storage} {revision.object} is not a valid Helm release: {error}"
+        manifest = shlex.join(
+            ["helm", "get", "manifest", "-n", revision.namespace, revision.release]
+        )
+        message = (
+            f"{revision.storage} {revision.object} is not a valid Helm release: {error}; "
+            f"check the output of `{manifest}` with `pawl lint` instead"
+        )
         raise PawlError(message) from error
     if client.gathered.open:
         client.gathered.charts[revision.path] = release.chart

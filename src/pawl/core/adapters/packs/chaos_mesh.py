@@ -22,6 +22,7 @@ from typing import Any, Literal
 import anyio
 import msgspec
 
+from pawl.core import user_files
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.objects import IgnoredResponse
 from pawl.core.adapters.kube.paths import segment
@@ -91,7 +92,7 @@ class _Object(ApiStruct, frozen=True, kw_only=True):
 def load_manifest(path: Path) -> Manifest:
     """Read a file with one experiment. Raise `ConfigError` if it contains anything else."""
     try:
-        found = [each for _, each in documents(utf8(path.read_bytes()))]
+        found = [each for _, each in documents(utf8(user_files.read_bytes(path)))]
         if len(found) != 1:
             raise ConfigError(str(path), [f"has {len(found)} documents; use one experiment"])
         manifest = msgspec.convert(found[0], Manifest)

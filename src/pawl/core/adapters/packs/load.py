@@ -13,7 +13,7 @@ from pawl.core.verify.analysis.pack import Pack, problems
 def load_pack(path: Path) -> Pack:
     """Load a YAML file of user-defined verification checks. Raise `ConfigError` listing every
     problem in the file."""
-    data = read(path)
+    data = read(path, Pack)
     found = structure.problems_of(data, Pack)
     if not found:
         pack = structure.convert(data, Pack)

@@ -11,12 +11,12 @@ import ssl
 import time
 from collections.abc import Callable
 from email.utils import parsedate_to_datetime
-from pathlib import Path
 from urllib.parse import urlsplit
 
 import anyio
 import httpx2
 
+from pawl.core import user_files
 from pawl.core.adapters.bounded import request_bounded
 from pawl.core.adapters.config.semantics import is_loopback
 from pawl.core.adapters.deadlines import root_cause
@@ -127,10 +127,10 @@ class Http:
         """Build the Authorization header: basic auth if a user is set, otherwise a bearer token."""
         user = self._config.user
         try:
-            secret = (
-                Path(self._secret_file).read_text(encoding="utf-8" if user else "ascii").strip()
-            )
-        except (OSError, UnicodeDecodeError) as error:
+            secret = user_files.read_text(self._secret_file).strip()
+            if not user and not secret.isascii():
+                raise ValueError("a token must be ASCII text")
+        except (OSError, ValueError) as error:
             raise Unreachable(
                 f"the token or password for {self.server_name} cannot be read from "
                 f"{self._secret_file}: {error}"

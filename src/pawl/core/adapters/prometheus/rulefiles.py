@@ -10,6 +10,7 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
+from pawl.core import user_files
 from pawl.core.documents.trees import Unparsable, from_yaml, utf8
 from pawl.core.formats.yaml_node import Node
 from pawl.core.model.errors import ConfigError
@@ -30,7 +31,9 @@ def load_rules(paths: Sequence[str], expected: Collection[str] = ()) -> tuple[Ru
     problems: list[str] = []
     for path in paths:
         try:
-            documents = list(from_yaml(utf8(Path(path).read_bytes())))
+            documents = list(
+                from_yaml(utf8(user_files.read_bytes(path, user_files.MAX_DATA_BYTES)))
+            )
         except OSError as error:
             problems.append(f"{path}: cannot be read: {error.strerror}")
             continue

@@ -55,9 +55,8 @@ def _unreadable_source(code: Code, command: str, unread: Unread) -> Finding:
         code,
         f"{command} of {unread.source}",
         f"could not be read: {unread.why}",
-        f"Grant pawl read access (docs/how-to/{command}.md), waive this finding, or plan with "
-        f"--no-{command}, "
-        "which is recorded in the plan.",
+        f"Fix that error (docs/how-to/{command}.md), waive this finding, or plan with "
+        f"--no-{command}, which is recorded in the plan.",
         where=unread.source,
     )
 

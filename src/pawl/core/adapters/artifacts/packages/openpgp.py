@@ -9,6 +9,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from pawl.core import user_files
 from pawl.core.adapters.call_log import run_logged
 
 _MESSAGE = re.compile(
@@ -84,7 +85,7 @@ def verify(keyring: Path, signed: bytes, signature: bytes | None, scratch: Path)
             "unset artifacts.packages_key"
         )
     try:
-        keys = _dearmor(keyring.read_bytes())
+        keys = _dearmor(user_files.read_bytes(keyring))
     except (OSError, binascii.Error) as error:
         raise NotSigned(f"the keyring {keyring} cannot be read ({error})") from error
     files = {"keyring": keys, "signed": signed, "signature": signature or b""}

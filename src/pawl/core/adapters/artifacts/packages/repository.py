@@ -26,6 +26,7 @@ import anyio
 import httpx2
 from msgspec.structs import replace
 
+from pawl.core import user_files
 from pawl.core.adapters.artifacts.identity import check_identity
 from pawl.core.adapters.artifacts.local import ChecksumLookup, parse_checksums
 from pawl.core.adapters.artifacts.packages import (
@@ -134,7 +135,7 @@ class PackageRepository:
         """Return a digest of the settings that determine which packages this source accepts."""
         key = str(self._key).encode()
         with suppress(OSError):  # the signature check reports an unreadable key
-            key = b"key:" + self._key.read_bytes() if self._key else b""
+            key = b"key:" + user_files.read_bytes(self._key) if self._key else b""
         settings = (self._location.rstrip("/"), self._suite, self._section, key)
         return hashlib.sha256(repr((settings, self._allows_custom_builds)).encode()).hexdigest()
 
@@ -437,7 +438,7 @@ class _LocalRepository:
         """Return the file names in the directory and the checksums from its SHA256SUMS file."""
         checksum_file = self._directory / "SHA256SUMS"
         checksums = (
-            parse_checksums(checksum_file.read_text("utf-8", "replace"))
+            parse_checksums(user_files.read_text(checksum_file, errors="replace"))
             if checksum_file.is_file()
             else {}
         )
