@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from pawl.core.adapters.hosts.ssh import GUARD, INSTALLING
+from pawl.core.adapters.hosts.ssh import GUARD
 
 HOLD_LOCK = """
 import fcntl, os, sys
@@ -32,9 +32,8 @@ def test_only_a_lock_held_by_root_counts_as_a_package_manager(
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         process.stdout.readline()
-        result = subprocess.run(
-            ["sh", "-c", INSTALLING], capture_output=True, text=True, check=True
-        )
+        guard = ["sh", "-s", "--", "/nonexistent", "0", "0", "", "package-managers"]
+        result = subprocess.run(guard, input=GUARD, capture_output=True, text=True, check=True)
         process.communicate()
     assert ("lock-holder" in result.stdout.splitlines()) is installs
 

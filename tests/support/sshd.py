@@ -126,6 +126,9 @@ def keygen(path: Path, kind: str = "ed25519") -> None:
 START = f"""\
 mount --bind "$1" {MOUNT_POINT}
 for file in hosts passwd sudoers; do mount --bind {MOUNT_POINT}/$file /etc/$file; done
+# dpkg rejects the overrides for users that this /etc/passwd lacks.
+overrides=/var/lib/dpkg/statoverride
+[ ! -e $overrides ] || {{ : >{MOUNT_POINT}/empty; mount --bind {MOUNT_POINT}/empty $overrides; }}
 # Hide the container runtime of the test host.
 for dir in /run/containerd /run/crio; do [ ! -d $dir ] || mount -t tmpfs tmpfs $dir; done
 [ ! -e /usr/bin/crictl ] || mount --bind /dev/null /usr/bin/crictl

@@ -1,4 +1,4 @@
-"""Package installation by guard.sh, using the real dpkg in a temporary root."""
+"""Package installation by guard.sh and its dry run, using the real dpkg in a temporary root."""
 
 from __future__ import annotations
 
@@ -9,92 +9,249 @@ import shutil
 import subprocess
 import sys
 import threading
+from collections.abc import Iterator
 from importlib import resources
 from pathlib import Path
 
 import pytest
 
 from pawl.core.adapters.hosts import reader
-from pawl.core.adapters.hosts.ssh import INSTALLING
+from pawl.core.adapters.hosts.runtimes.units import DRY_RUN
 
 pytestmark = pytest.mark.system
 
 GUARD = str(resources.files("pawl.core.adapters.hosts").joinpath("guard.sh"))
+KUBELET = ("kubelet", "kubelet.service")
 CONTROL = """\
 Package: {}
 Version: {}
-Architecture: all
+Architecture: {}
 Maintainer: pawl <pawl@example.invalid>
 Description: a test
 """
 
 
 class Machine:
-    """A root directory with an empty dpkg database and a systemctl stub that always succeeds."""
+    """A root directory with an empty dpkg database and a systemctl stub that logs its arguments.
 
-    def __init__(self, at: Path) -> None:
-        self.at = at
+    Commands run in the mount namespace of the process `pid`.
+    """
+
+    def __init__(self, at: Path, pid: int) -> None:
+        self.at, self._enter = at, ("nsenter", f"--target={pid}", "--mount")
         self.admin = at / "root/var/lib/dpkg"
         for directory in ("updates", "info"):
             (self.admin / directory).mkdir(parents=True)
         (self.admin / "status").touch()
         (at / "bin").mkdir()
-        (at / "bin/systemctl").write_text("#!/bin/sh\n")
+        (at / "bin/systemctl").write_text(f'#!/bin/sh\necho "$@" >>{at}/systemctl.log\n')
         (at / "bin/systemctl").chmod(0o755)
         path = f"{at}/bin:{os.environ['PATH']}:/usr/sbin:/sbin"
-        self.environment = {"PATH": path, "DPKG_ROOT": str(at / "root")}
+        self.environment = {
+            "PATH": path,
+            "DPKG_ROOT": str(at / "root"),
+            "DPKG_FORCE": "script-chrootless",
+        }
+
+    def run(self, *words: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            [*self._enter, *words],
+            env=self.environment,
+            input=stdin,
+            capture_output=True,
+            text=True,
+            check=False,
+            start_new_session=True,
+        )
 
     def dpkg(self, *words: str, stdin: str = "") -> str:
-        result = subprocess.run(
-            words, env=self.environment, input=stdin, capture_output=True, text=True, check=True
-        )
+        result = self.run(*words, stdin=stdin)
+        assert result.returncode == 0, result.stderr
         return result.stdout
 
-    def package(self, name: str, version: str) -> None:
-        """Build and stage a package under the file name that pawl uses."""
-        tree = self.at / f"{name}-{version}"
-        (tree / "DEBIAN").mkdir(parents=True)
-        (tree / "DEBIAN/control").write_text(CONTROL.format(name, version))
-        (self.at / version).mkdir(exist_ok=True)
-        self.dpkg("dpkg-deb", "--build", str(tree), str(self.at / version / f"{name}.deb"))
+    def package(
+        self, name: str, version: str, fields: str = "", *, binary: str = "", arch: str = "all"
+    ) -> None:
+        """Build and stage a package with one binary, under the file names that pawl uses."""
+        tree, binary = self.at / f"{name}-{version}", binary or name
+        for directory in (tree / "DEBIAN", tree / "usr/bin", self.at / version):
+            directory.mkdir(parents=True, exist_ok=True)
+        (tree / "DEBIAN/control").write_text(CONTROL.format(name, version, arch) + fields)
+        script = f"#!/bin/sh\necho Kubernetes v{version}\n#{'.' * 100_000}\n"
+        for file in (tree / "usr/bin" / binary, self.at / version / binary):
+            file.write_text(script)
+            file.chmod(0o755)
+        target = str(self.at / version / f"{name}.deb")
+        self.dpkg("dpkg-deb", "-Znone", "--build", str(tree), target)
 
     def install(self, version: str) -> subprocess.CompletedProcess[str]:
         """Install all packages of a release through the guard, as pawl does."""
-        files = [f.name for f in self.files(version)]
+        files = [f.name for f in self.files(version) if f.suffix == ".deb"]
         return self.guard(version, "package", str(self.at / version), *files)
 
     def files(self, version: str) -> list[Path]:
-        return sorted((self.at / version).glob("*.deb"))
+        return sorted((self.at / version).glob("[!.]*"))
 
     def guard(self, version: str, *order: str) -> subprocess.CompletedProcess[str]:
         """Run a guard command with the checksums of a release."""
         checksums = "".join(
             f"{hashlib.sha256(f.read_bytes()).hexdigest()}  {f.name}\n" for f in self.files(version)
         )
-        return subprocess.run(
-            ["sh", GUARD, str(self.at / "var/epoch"), "5", "5", "", *order],
-            env=self.environment,
-            input=checksums,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
+        argv = ["sh", GUARD, str(self.at / "var/epoch"), "5", "4", "", *order]
+        return self.run(*argv, stdin=checksums)
+
+    def stop_kubelet(self) -> None:
+        record = (str(self.at), "1.36.0", "", "")
+        assert self.guard("1.36.0", "stop", *KUBELET, *record).returncode == 0
+
+    def assert_kubelet_recovers(self) -> None:
+        result = self.guard("1.36.0", "recover", *KUBELET)
+        assert result.returncode == 0, result.stderr
+        self.dpkg("cmp", f"{self.at}/1.36.0/kubelet", f"{self.at}/root/usr/bin/kubelet")
+        assert "start --no-block -- kubelet.service" in (self.at / "systemctl.log").read_text()
+
+    def is_kubelet_held(self) -> bool:
+        return "Package: kubelet\nStatus: hold " in self.dpkg("cat", str(self.admin / "status"))
 
     def installed(self) -> str:
         return self.dpkg("dpkg-query", "-W", "-f", "${Package} ${Version} ${db:Status-Want}\n")
 
 
 @pytest.fixture
-def machine(tmp_path: Path) -> Machine:
+def machine(tmp_path: Path) -> Iterator[Machine]:
     if os.geteuid() != 0 or shutil.which("dpkg") is None:
         pytest.skip("needs dpkg, and root for it")
-    made = Machine(tmp_path)
-    for version in ("1.36.0", "1.37.0"):
-        for name in ("kubelet", "kubectl"):
-            made.package(name, version)
-    assert made.install("1.36.0").returncode == 0
-    made.dpkg("dpkg", "--set-selections", stdin="kubelet hold\n")
-    return made
+    argv = ["unshare", "--mount", "sh", "-c", "echo; read _"]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as namespace:
+        assert namespace.stdout is not None
+        assert namespace.stdout.readline()
+        made = Machine(tmp_path, namespace.pid)
+        for version in ("1.36.0", "1.37.0"):
+            for name in ("kubelet", "kubectl"):
+                made.package(name, version)
+        assert made.install("1.36.0").returncode == 0
+        made.dpkg("dpkg", "--set-selections", stdin="kubelet hold\n")
+        yield made
+
+
+def package_managers() -> list[str]:
+    argv = ["sh", GUARD, "/nonexistent", "0", "0", "", "package-managers"]
+    return subprocess.check_output(argv, text=True).splitlines()
+
+
+OTHER = "dpkg -i ../1.0/other.deb"
+FULL = "cp -a usr old; mount -t tmpfs -o size=260k none usr; cp -a old/bin usr"
+NOEXEC = "mount --bind var var; mount -o remount,bind,noexec var"
+HOSTS = {
+    # The new kubelet's fields, those of a package `other`, a change to the host, and the cause.
+    "ordinary": ("Depends: kubectl (>= 1.37)\n", "", OTHER, ""),
+    "missing dependency": ("Depends: conntrack\n", "", "", "conntrack"),
+    "old dependency": ("Depends: other (>= 2)\n", "", OTHER, "other"),
+    "unconfigured dependency": ("Depends: other\n", "", "dpkg --unpack ../1.0/other.deb", "other"),
+    "virtual dependency": ("Depends: cni\n", "Provides: cni\n", OTHER, ""),
+    "conflict": ("", "Conflicts: kubelet (>= 1.37)\n", OTHER, "other"),
+    "broken package": ("Breaks: other\n", "", OTHER, "other"),
+    "unrelated unmet dependency": ("", "Depends: x\n", "dpkg --force-depends -i ../1.0/*.deb", ""),
+    "file of another package": ("", "", "dpkg -P kubectl; dpkg -i ../2.0/client.deb", "client"),
+    "diverted file": (
+        "",
+        "",
+        "dpkg -P kubectl; dpkg-divert --package client --no-rename /usr/bin/kubectl; "
+        "dpkg -i ../2.0/client.deb",
+        "",
+    ),
+    "file without a package": ("", "", "dpkg -P kubectl; touch usr/bin/kubectl", ""),
+    "corrupt database": ("", "", "echo garbage >var/lib/dpkg/updates/0000", "updates/0000"),
+    "unknown user": ("", "", "echo 'gone root 755 /x' >var/lib/dpkg/statoverride", "gone"),
+    "read-only /usr": ("", "", "mount --bind -o ro usr usr", "read-only"),
+    "read-only database": ("", "", "mount --bind -o ro var var", "read-only"),
+    "full /usr": ("", "", FULL, "too little space"),
+    "mounted binary": ("", "", "mount --bind ../1.36.0/kubectl usr/bin/kubectl", "mount point"),
+    "noexec /var": ("", "", NOEXEC, ""),
+    "noexec /var with a script": (
+        "",
+        "",
+        f"install /bin/true var/lib/dpkg/info/kubelet.prerm; {NOEXEC}",
+        "noexec",
+    ),
+}
+
+
+@pytest.mark.parametrize("host", HOSTS)
+def test_dry_run_fails_whenever_the_installation_does(machine: Machine, host: str) -> None:
+    kubelet, other, change, cause = HOSTS[host]
+    machine.package("kubelet", "1.37.0", kubelet)
+    machine.package("other", "1.0", other)
+    machine.package("client", "2.0", binary="kubectl")
+    machine.dpkg("sh", "-ec", f'cd "$DPKG_ROOT"; {change}')
+    listing = ("find", str(machine.at / "root"), "-printf", "%p %C@\n")
+    before = machine.dpkg(*listing)
+
+    dry_run = machine.guard("1.37.0", "try-packages", DRY_RUN, str(machine.at / "1.37.0"))
+    assert (dry_run.returncode, bool(dry_run.stdout)) == (0, bool(cause)), dry_run
+    assert cause in dry_run.stdout
+    assert machine.dpkg(*listing) == before
+    assert not [*machine.at.glob(".pawl-*"), *machine.at.glob("1.37.0.*")]
+
+    machine.stop_kubelet()
+    assert machine.install("1.37.0").returncode == (74 if cause else 0)
+    assert machine.is_kubelet_held()
+    machine.assert_kubelet_recovers()
+    assert machine.is_kubelet_held()
+
+
+def test_dry_run_rejects_another_architecture(machine: Machine) -> None:
+    machine.package("kubelet", "1.37.0", arch="s390x")
+    dry_run = machine.guard("1.37.0", "try-packages", DRY_RUN, str(machine.at / "1.37.0"))
+    assert "s390x" in dry_run.stdout
+
+
+def test_dry_run_runs_no_script_of_a_package(machine: Machine) -> None:
+    preinst = machine.at / "kubelet-1.37.0/DEBIAN/preinst"
+    preinst.write_text(f"#!/bin/sh\ntouch {machine.at}/ran\n")
+    preinst.chmod(0o755)
+    machine.package("kubelet", "1.37.0")
+    dry_run = machine.guard("1.37.0", "try-packages", DRY_RUN, str(machine.at / "1.37.0"))
+    assert (dry_run.stdout, (machine.at / "ran").exists()) == ("", False)
+    assert machine.install("1.37.0").returncode == 0
+    assert (machine.at / "ran").exists()
+
+
+def test_kubelet_is_restored_from_its_binary_while_dpkg_is_locked(machine: Machine) -> None:
+    machine.stop_kubelet()
+    assert machine.install("1.37.0").returncode == 0
+    with (machine.admin / "lock-frontend").open("w") as lock:
+        fcntl.lockf(lock, fcntl.LOCK_EX)
+        machine.assert_kubelet_recovers()
+    assert (machine.at / "1.36.0/.saved").exists(), "facts.sh must report the binary's version"
+
+
+def test_modified_binary_is_not_restored(machine: Machine) -> None:
+    machine.stop_kubelet()
+    assert machine.install("1.37.0").returncode == 0
+    (machine.at / "1.36.0/kubelet").write_text("modified")
+    assert machine.guard("1.36.0", "recover", *KUBELET).returncode == 74
+    assert "start" not in (machine.at / "systemctl.log").read_text()
+
+
+def test_watchdog_restores_a_hold_that_met_a_lock(machine: Machine) -> None:
+    """Another package manager starts between the installation and `dpkg --set-selections`."""
+    dpkg, armed = machine.at / "bin/dpkg", machine.at / "var/epoch.watchdog"
+    real = shutil.which("dpkg")
+    dpkg.write_text(
+        f'#!/bin/sh\n[ "$1" = --set-selections ] && exec {real} "$@"\n'
+        f'mv {machine.admin}/lock-frontend {machine.at}/taken; {real} "$@"\n'
+        f"mv {machine.at}/taken {machine.admin}/lock-frontend\n"
+    )
+    dpkg.chmod(0o755)
+    with (machine.admin / "lock-frontend").open("w") as lock:
+        fcntl.lockf(lock, fcntl.LOCK_EX)
+        assert machine.install("1.37.0").returncode == 75
+    assert "kubelet 1.37.0 install\n" in machine.installed()
+    armed.touch()
+    renewal = machine.dpkg("stat", "-c", "%y", str(armed)).strip()
+    machine.guard("1.37.0", "expire", renewal, "999")
+    assert "kubelet 1.37.0 hold\n" in machine.installed()
 
 
 def test_package_that_was_held_is_held_again(machine: Machine) -> None:
@@ -105,18 +262,19 @@ def test_package_that_was_held_is_held_again(machine: Machine) -> None:
 
 
 def test_hold_is_restored_after_an_interrupted_attempt(machine: Machine) -> None:
-    good = (machine.at / "1.37.0/kubelet.deb").read_bytes()
-    (machine.at / "1.37.0/kubelet.deb").write_bytes(good[:-200])
-    result = machine.install("1.37.0")
-    assert (result.returncode, "dpkg could not install" in result.stderr) == (74, True)
-    machine.dpkg("dpkg", "--set-selections", stdin="kubelet install\n")
-    (machine.at / "1.37.0/kubelet.deb").write_bytes(good)
+    dpkg = machine.at / "bin/dpkg"
+    dpkg.write_text(f'#!/bin/sh\n{shutil.which("dpkg")} "$@"; kill -KILL 0')
+    dpkg.chmod(0o755)
+    machine.install("1.37.0")
+    assert not machine.is_kubelet_held()
+    dpkg.unlink()
     assert machine.install("1.37.0").returncode == 0
     assert "kubelet 1.37.0 hold\n" in machine.installed()
 
 
-def test_locked_package_manager_is_a_temporary_failure(machine: Machine) -> None:
-    with (machine.admin / "lock").open("w") as lock:
+@pytest.mark.parametrize("file", ["lock", "lock-frontend"])
+def test_locked_package_manager_is_a_temporary_failure(machine: Machine, file: str) -> None:
+    with (machine.admin / file).open("w") as lock:
         fcntl.lockf(lock, fcntl.LOCK_EX)
         result = machine.install("1.37.0")
     assert (result.returncode, result.stderr) == (
@@ -139,18 +297,12 @@ def test_briefly_locked_package_manager_is_waited_for(machine: Machine) -> None:
 
 @pytest.mark.parametrize("file", ["dpkg/lock", "dpkg/lock-frontend", "rpm/.rpm.lock"])
 def test_package_lock_holder_is_detected_before_anything_stops(tmp_path: Path, file: str) -> None:
-    def reported() -> list[str]:
-        result = subprocess.run(
-            ["sh", "-c", INSTALLING], capture_output=True, text=True, check=True
-        )
-        return result.stdout.splitlines()
-
     (tmp_path / file).parent.mkdir()
     name = Path("/proc/self/comm").read_text().strip()
     with (tmp_path / file).open("w") as lock:
-        assert name not in reported()
+        assert name not in package_managers()
         fcntl.lockf(lock, fcntl.LOCK_EX)
-        assert name in reported()
+        assert name in package_managers()
 
 
 HOLDS = """
@@ -174,11 +326,9 @@ def test_package_manager_in_a_container_is_ignored(tmp_path: Path, contained: bo
     ) as process:
         assert process.stdout is not None
         process.stdout.readline()
-        reported = subprocess.run(
-            ["sh", "-c", INSTALLING], capture_output=True, text=True, check=True
-        )
+        reported = package_managers()
         process.communicate()
-    assert ("in-a-container" in reported.stdout.splitlines()) is not contained
+    assert ("in-a-container" in reported) is not contained
 
 
 def test_partially_installed_kubelet_is_not_reported_as_installed(machine: Machine) -> None:
@@ -210,15 +360,14 @@ def test_partially_installed_kubelet_is_not_reported_as_installed(machine: Machi
 
 def test_stopped_kubelet_is_restarted_from_its_old_package(machine: Machine) -> None:
     """The previous process installed the new package and died before starting the kubelet."""
-    unit = ("kubelet", "kubelet.service")
     flags, kept = machine.at / "flags", machine.at / "kept"
     kept.write_text("--old")
     flags.symlink_to(kept.name)
     record = (str(machine.at), "1.36.0", str(flags), "")
-    assert machine.guard("1.36.0", "stop", *unit, *record).returncode == 0
+    assert machine.guard("1.36.0", "stop", *KUBELET, *record).returncode == 0
     kept.write_text("--new")
     assert machine.install("1.37.0").returncode == 0
-    result = machine.guard("1.36.0", "recover", *unit)
+    result = machine.guard("1.36.0", "recover", *KUBELET)
     assert (result.returncode, result.stderr) == (0, "")
     assert machine.installed() == "kubectl 1.36.0 install\nkubelet 1.36.0 hold\n"
     assert (flags.readlink(), kept.read_text()) == (Path(kept.name), "--old")

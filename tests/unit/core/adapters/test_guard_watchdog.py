@@ -90,6 +90,19 @@ def test_new_manifest_is_used_after_the_new_kubelet_has_started(host: Host) -> N
     assert host.manifest.read_text() == "upgraded"
 
 
+def test_every_component_is_recovered_with_the_ln_of_older_rust_coreutils(host: Host) -> None:
+    """uutils 0.0.30 and 0.2.2 (Ubuntu 25.10) fail if the link already exists."""
+    ln, api_server = host.at / "bin/ln", host.at / "kube-apiserver.yaml"
+    ln.write_text('#!/bin/sh\n[ "$1" = -f ] && [ "$3" -ef "$4" ] && exit 1; exec /bin/ln "$@"')
+    ln.chmod(0o755)
+    api_server.touch()
+    host.stop_pod()
+    assert host.guard("stop-pod", "kube-apiserver", api_server, "1.36.0") == 0
+    assert [host.guard("start", "kubelet", "kubelet.service") for _ in range(2)] == [0, 0]
+    assert host.guard("expire", host.renewal(), 999) == 0
+    assert (host.manifest.exists(), api_server.exists()) == (True, True)
+
+
 def test_watchdog_is_removed_after_a_normal_start(host: Host) -> None:
     host.stop_pod()
     assert host.guard("start-pod", "etcd", host.manifest, "pod") == 0

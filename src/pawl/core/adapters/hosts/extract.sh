@@ -53,7 +53,7 @@ for layer in $layers; do
 		[ ! -L "$layer/$parent" ] || reject_image "its /$parent is a symbolic link"
 	done
 done
-mkdir -p -- "$into"
+(umask 022 && mkdir -p -- "$into")
 for name; do
 	for layer in $layers; do
 		file=$layer/usr/local/bin/$name

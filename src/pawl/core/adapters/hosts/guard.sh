@@ -18,13 +18,13 @@ set -eu
 umask 022
 LC_ALL=C
 export LC_ALL
-PATH=$PATH:/usr/local/bin:/opt/bin # binaries that are not from packages; `sudo` may not search these
+PATH=$PATH:/usr/local/bin:/opt/bin:/usr/sbin:/sbin # `sudo` may not search these, and dpkg needs the last two
 epoch_file=$1 epoch=$2 seconds=$3 window=$4 verb=$5
 shift 5
-[ "$verb" = hook ] || unset http_proxy https_proxy HTTP_PROXY HTTPS_PROXY # kubeadm only connects to the cluster's own API
+[ "$verb" = hook ] || unset http_proxy https_proxy all_proxy HTTP_PROXY HTTPS_PROXY ALL_PROXY # for requests to the cluster's API
 stopped=$epoch_file.stopped drained=$epoch_file.drained
 armed=$epoch_file.watchdog recovered=$epoch_file.recovered backends=$epoch_file.backends
-cordon=$epoch_file.cordon disk=$armed.disk
+cordon=$epoch_file.cordon disk=$armed.disk held=$epoch_file.held
 # The seconds without a command from pawl after which the watchdog starts components, and re-enables HAProxy servers.
 # The difference lets an API server become ready first. ports/hosts.py has the same values.
 recover_after=90 enable_after=150
@@ -32,6 +32,7 @@ read -r boot </proc/sys/kernel/random/boot_id
 
 fail() { code=$1; shift; echo "$*" >&2; exit "$code"; }
 flush() { sync -- "$@" 2>/dev/null || sync; }
+hard_link() { [ "$1" -ef "$2" ] || ln -f -- "$1" "$2"; } # before 0.8, uutils' `ln -f` fails if the link exists
 # Prefer openssl because it is faster; see hashing.py.
 digest() { { openssl dgst -sha256 -r 2>/dev/null || sha256sum; } <"$1" | cut -d' ' -f1; }
 
@@ -140,66 +141,112 @@ install_binaries() {
 	done
 }
 
-# retry_while_locked LOG BUSY COMMAND...: run a package installation. Output goes to LOG, so that it survives a lost connection.
-# Other tools (unattended-upgrades, dnf-automatic) can hold the package lock for minutes, so retry while LOG matches BUSY.
-# Retries use only part of the caller's timeout, which must also cover the guard's lock and the installation.
-retry_while_locked() {
-	log=$1 busy=$2 left=$((seconds / 2))
+# package_managers: print the names of the processes that hold a lock of dpkg or rpm, as apt and dnf also do. Containers have
+# their own root directory and are ignored. So are other users, because anyone can lock their own file with the same name.
+package_managers() {
+	sed -n 's/^[0-9]*: POSIX .* \(READ\|WRITE\) \([0-9]*\) .*/\2/p' /proc/locks | while read -r holder; do
+		{ [ "/proc/$holder/root" -ef / ] && grep -q "^Uid:.$(id -u)[^0-9]" "/proc/$holder/status"; } || continue
+		find "/proc/$holder/fd" -printf '%l\n' | grep -Eq "^${DPKG_ROOT-}.*/(dpkg/lock(-frontend)?|\.rpm\.lock)\$" || continue
+		cat "/proc/$holder/comm" || true # the process has exited
+	done 2>/dev/null
+}
+
+# run_package_command LOG INPUT COMMAND...: run an idempotent command, and retry it while another package manager is running.
+# Exits with 75 if that takes too long: the caller's timeout must also cover the guard's lock and the other commands.
+# The output goes to LOG, so that the command survives a lost connection.
+lock_seconds=$((seconds / 2))
+run_package_command() {
+	log=$1 input=$2 failures=0
 	shift 2
-	until (umask 077 && "$@" >"$log" 2>&1 </dev/null); do
-		grep -q "$busy" "$log" || fail 74 "$1 could not install the packages. The end of $log: $(tail -n 5 -- "$log" | tr '\n' ' ')"
-		[ "$left" -gt 0 ] || fail 75 "another package manager is running on the host"
-		left=$((left - 1))
-		sleep 1
+	(umask 077 && touch -- "$log") || return
+	until "$@" >"$log" 2>&1 <"$input"; do
+		if [ -n "$(package_managers)" ]; then
+			[ "$lock_seconds" -gt 0 ] || fail 75 "another package manager is running on the host"
+			lock_seconds=$((lock_seconds - 1)) failures=0
+			sleep 1
+		else # the lock may have been released a moment ago, so only a second failure has another cause
+			failures=$((failures + 1))
+			[ "$failures" -lt 2 ] || return 1
+		fi
 	done
 }
+
+end_of_log() { echo "The end of $log: $(tail -n 8 -- "$log" | tr '\n' ' ')"; }
 
 # install_rpms PACKAGE...: install RPM packages, replacing any version. Existing `versionlock` entries of yum, dnf or dnf5 move to
 # the new release. Their formats are `kubelet-0:1.36.0-1.*`, `0:kubelet-1.36.0-1.*` (yum) and `value = "1.36.0-1"` (dnf5).
 install_rpms() {
 	command -v rpm >/dev/null || fail 78 "rpm is not installed on the host"
 	# rpm waits for the transaction lock only if it has a terminal, and then without a timeout.
-	retry_while_locked "$epoch_file.rpm.log" 'transaction lock' rpm -U --oldpackage --replacepkgs "$@"
+	run_package_command "$epoch_file.rpm.log" /dev/null rpm -U --oldpackage --replacepkgs "$@" ||
+		fail 74 "rpm could not install the packages. $(end_of_log)"
 	lists=$(sed -n 's/^locklist *= *//p' /etc/dnf/plugins/versionlock.conf /etc/yum/pluginconf.d/versionlock.conf 2>/dev/null || true)
 	for list in $lists /etc/dnf/plugins/versionlock.list /etc/dnf/versionlock.toml; do
 		[ -e "$list" ] || continue
 		for package; do
 			name=${package%.rpm}
-			now=$(rpm -qp --qf '%{VERSION}-%{RELEASE}' "$package" 2>/dev/null)
+			now=$(rpm -qp --nosignature --qf '%{VERSION}-%{RELEASE}' "$package") # the keys are in the database, which may be locked
 			sed -i --follow-symlinks \
 				-e "s/^\([0-9]*:\)\{0,1\}$name-\([0-9]*:\)\{0,1\}[0-9][^ -]*-[^ ]*$/\1$name-\2$now.*/" \
 				-e "/^ *name *= *\"$name\"/,/^ *\[\[packages]]/s/^\( *value *= *\"\([0-9]*:\)\{0,1\}\)[0-9][^\":]*-[^\"]*/\1$now/" "$list"
 		done
 		flush "$list"
 	done
+}
+
+holds() { dpkg-query -W -f '${Package} ${db:Status-Want}\n' "$@" 2>/dev/null | sed -n '/ hold$/p'; } # [PACKAGE...]
+
+# restore_holds: hold the packages in $held again, unless they still are. The watchdog repeats this while $held exists.
+restore_holds() {
+	[ -e "$held" ] || return 0
+	if grep -qvxF -- "$(holds)" "$held"; then
+		run_package_command "$held.log" "$held" dpkg --set-selections ||
+			fail 74 "dpkg could not restore the holds in $held. $(end_of_log)"
+	fi
+	rm -f -- "$held" "$held.log"
+}
+
+# install_debs PACKAGE...: install Debian packages, replacing any version. dpkg clears the hold of a package even if its
+# installation fails. The holds are saved in a file until they are restored, so that they also survive a reboot.
+install_debs() {
+	command -v dpkg >/dev/null || fail 78 "dpkg is not installed on the host"
+	{
+		[ ! -e "$held" ] || cat -- "$held"
+		for package; do holds "${package%.deb}"; done
+	} | sort -u >"$held.new"
+	flush "$held.new"
+	mv -f -- "$held.new" "$held"
+	export DEBIAN_FRONTEND=noninteractive
+	result=0
+	(
+		run_package_command "$epoch_file.dpkg.log" /dev/null dpkg --force-confdef --force-confold --force-downgrade -i "$@" ||
+			fail 74 "dpkg could not install the packages. $(end_of_log)"
+	) || result=$?
+	lock_seconds=$((seconds / 4))
+	restore_holds
+	return "$result"
+}
+
+# install_packages DIRECTORY PACKAGE...: verify DIRECTORY against the SHA-256 list on stdin, and install its packages.
+install_packages() {
+	verify "$1"
+	cd -- "$1"
+	shift
+	case $1 in *.rpm) install_rpms "$@" ;; *) install_debs "$@" ;; esac
 	systemctl daemon-reload
 }
 
-# install_packages DIRECTORY PACKAGE...: install Debian or RPM packages from DIRECTORY.
-install_packages() {
-	cd -- "$1"
-	shift
-	case $1 in *.rpm)
-		install_rpms "$@"
-		return
-		;;
-	esac
-	command -v dpkg >/dev/null || fail 78 "dpkg is not installed on the host"
-	held=$epoch_file.held
-	# dpkg clears the hold on a package when it installs it. Save the holds in a file until they are restored,
-	# so that they also survive an interrupted installation.
-	if [ ! -e "$held" ]; then
-		for package; do
-			dpkg-query -W -f '${Package} ${db:Status-Want}\n' "${package%.deb}" 2>/dev/null || true
-		done | sed -n '/ hold$/p' >"$held.new"
-		mv -f -- "$held.new" "$held"
-	fi
-	export DEBIAN_FRONTEND=noninteractive
-	retry_while_locked "$epoch_file.dpkg.log" 'locked by another process' \
-		dpkg --force-confdef --force-confold --force-downgrade -i "$@"
-	dpkg --set-selections <"$held"
-	rm -f -- "$held"
-	systemctl daemon-reload
+# reinstall COMPONENT DIRECTORY: install the recorded packages. If that fails, install their verified binaries instead,
+# because the cause of a failed upgrade, such as a broken package database, must not keep the component down.
+reinstall() {
+	# shellcheck disable=SC2086
+	install_packages "$2" $packages <"$stopped/$1/checksums" & # `||` would disable `set -e` in the function
+	wait $! && return
+	result=$?
+	grep -q "  $1\$" "$stopped/$1/checksums" || exit "$result"
+	install_binaries "$2" "${DPKG_ROOT-}/usr/bin" "$1" <"$stopped/$1/checksums"
+	touch -- "$2/.saved" || true # facts.sh must not trust the version in the package database
+	echo "$1 was restored without its packages" >&2
 }
 
 # save_manifest COMPONENT MANIFEST: atomically save a copy of a static pod's manifest for its next start. An existing
@@ -324,7 +371,7 @@ record_unit() {
 # copy_saved FILE DESTINATION [OPTION]: copy a saved file with cp. On a full disk, create a hard link, which needs no space.
 copy_saved() {
 	rm -f -- "$2"
-	cp ${3:+"$3"} -- "$1" "$2" || { ln -f -- "$1" "$2" 2>/dev/null && touch -- "$2"; }
+	cp ${3:+"$3"} -- "$1" "$2" || { hard_link "$1" "$2" 2>/dev/null && touch -- "$2"; }
 }
 
 recover() { # COMPONENT UNIT
@@ -337,12 +384,11 @@ recover() { # COMPONENT UNIT
 	elif [ -n "$place" ]; then
 		install_binaries "$directory/$version" "$place" "$1" <"$stopped/$1/checksums"
 	else
-		verify "$directory/$version" <"$stopped/$1/checksums"
 		packages=$(sed -n 's/^[^ ]*  \(.*\.\(deb\|rpm\)\)$/\1/p' "$stopped/$1/checksums")
 		if [ -n "$packages" ]; then
-			# shellcheck disable=SC2086
-			install_packages "$directory/$version" $packages
+			reinstall "$1" "$directory/$version"
 		else
+			verify "$directory/$version" <"$stopped/$1/checksums"
 			link_current "$directory" "$version"
 		fi
 	fi
@@ -404,7 +450,8 @@ has_stopped_pods() {
 
 # needs_watchdog: succeed if something is out of service. A reboot starts units and resets HAProxy, but starts no stopped pod.
 needs_watchdog() {
-	[ -e "$armed" ] && { has_stopped_pods || [ -e "$cordon" ] || grep -qsxF -- "$boot" "$stopped"/*/record "$backends"/*; }
+	[ -e "$armed" ] || return
+	has_stopped_pods || [ -e "$cordon" ] || [ -e "$held" ] || grep -qsxF -- "$boot" "$stopped"/*/record "$backends"/*
 }
 
 # recover_unattended COMPONENT: start a stopped component without pawl. The recorded version was the last one to use the
@@ -467,6 +514,15 @@ postpone) # restart the watchdog's countdown unless the caller is fenced, and pr
 	[ -e "$armed" ] || exit 0
 	[ "$epoch" -lt "$(cat -- "$epoch_file")" ] || touch -c -- "$armed"
 	echo armed
+	exit
+	;;
+package-managers) # see package_managers
+	package_managers
+	exit
+	;;
+try-packages) # SCRIPT DIRECTORY: run simulate_install.sh, and print the cause if the installation would fail
+	trap 'rm -f -- "$2.log"' EXIT
+	run_package_command "$2.log" /dev/null sh -c "$1" sh "$2" || grep . "$2.log" || echo "the dry run failed"
 	exit
 	;;
 check-disk) # see add_disk_check
@@ -540,10 +596,11 @@ expire) # RENEWAL IDLE_SECONDS: revert what is overdue, unless pawl has returned
 		for component in containerd kubelet etcd kube-apiserver kube-controller-manager kube-scheduler kube-proxy; do
 			[ -e "$stopped/$component/record" ] || continue
 			echo "pawl has sent no command for $2 s; recovering $component"
-			ln -f -- "$armed" "$recovered" # a hard link also works on a full disk
+			hard_link "$armed" "$recovered" # this also works on a full disk
 			recover_unattended "$component" & # `||` would disable `set -e` in the function
 			wait $! || status=74
 		done
+		(restore_holds) || status=74
 		# With the pauses between attempts, this limit ends the retries after about an hour.
 		if [ ! -e "$cordon" ] || uncordon || [ "$2" -ge 600 ]; then rm -rf -- "$cordon"; else status=74; fi
 		for backend in "$backends"/*; do
@@ -676,7 +733,7 @@ record) # like a temporary `stop`, but the unit keeps running while its next ver
 	;;
 start) # COMPONENT UNIT
 	if [ "$1" = kubelet ]; then # the previous manifests may be too old for this kubelet, so the watchdog must use the desired ones
-		for pod in "$stopped"/*/before.yaml; do [ ! -e "$pod" ] || ln -f -- "$pod" "${pod%/*}/forward"; done
+		for pod in "$stopped"/*/before.yaml; do [ ! -e "$pod" ] || hard_link "$pod" "${pod%/*}/forward"; done
 	fi
 	start "$1" "$2"
 	;;
@@ -743,7 +800,6 @@ address) # leave|join NAME SERVICE: make this host release a virtual IP address,
 	fi
 	;;
 package) # DIRECTORY PACKAGE...: verify against the SHA-256 list on stdin, and install the packages
-	verify "$1"
 	install_packages "$@"
 	;;
 kubeadm) # DIRECTORY ARG...: verify and run the kubeadm in DIRECTORY, and print its output. stdin has one "NAME BASE64" line
@@ -761,7 +817,7 @@ kubeadm) # DIRECTORY ARG...: verify and run the kubeadm in DIRECTORY, and print 
 		printf '%s\n' "$content" | base64 -d >"./${name##*/}"
 	done
 	"$binary" "$@" >"$log" 2>&1 </dev/null ||
-		fail 74 "kubeadm $* failed. The end of $log: $(tail -n 5 -- "$log" | tr '\n' ' ')"
+		fail 74 "kubeadm $* failed. $(end_of_log)"
 	rm -rf -- "$work"
 	cat -- "$log"
 	;;
@@ -769,7 +825,7 @@ renew) # renew all kubeadm-managed certificates on this host with the installed 
 	command -v kubeadm >/dev/null || fail 78 "kubeadm is not installed on the host"
 	log=$epoch_file.kubeadm.log
 	(umask 077 && kubeadm certs renew all >"$log" 2>&1 </dev/null) ||
-		fail 74 "kubeadm certs renew failed. The end of $log: $(tail -n 5 -- "$log" | tr '\n' ' ')"
+		fail 74 "kubeadm certs renew failed. $(end_of_log)"
 	;;
 script) # SCRIPT ARG...: run one of pawl's own scripts under the lock
 	script=$1

@@ -56,13 +56,6 @@ RECEIVE = scripts.load("write", "receive")
 """A script that saves an uploaded file so that only root can read it, because etcd snapshots
 contain Secrets."""
 CONNECTED = scripts.load("connected_clients")
-INSTALLING = scripts.load("package_lock_holders")
-"""A script that prints the names of the processes that hold the dpkg or rpm lock.
-
-dpkg, rpm, apt and dnf hold these locks while they install packages. Processes in containers are
-ignored, because they have a different root directory. Processes of other users are ignored, because
-any user can lock their own file with the same name.
-"""
 SOCKET_SAMPLES = 20
 """The number of times to list a host's TCP connections, at intervals of 0.1 s."""
 _PEER = re.compile(r"^[0-9a-fA-F.:%\w]{3,64}:\d{1,5}$", re.MULTILINE)
@@ -167,6 +160,8 @@ class SshHosts:
             logging.getLogger("pawl.ssh").warning(
                 "%s cannot start the watchdog, so its components stay stopped if pawl dies.", host
             )
+        if verb == "recover" and "restored without its packages" in result.err:
+            logging.getLogger("pawl.ssh").warning("On %s, %s", host, result.error_line)
         if result.code == EXIT_LATE:
             self._extended_ttl[host] = min(2 * ttl, MAX_TTL_FACTOR * CHECK_TTL_SECONDS)
         return self._output_or_raise(host, verb, result)
@@ -287,7 +282,7 @@ class SshHosts:
         ]
 
     async def active_package_manager(self, host: str) -> str:
-        output = await self.query(host, ["/bin/sh", "-c", INSTALLING])
+        output = await self.guarded(host, 0, "package-managers")  # It ignores the epoch.
         return single_line(output.partition("\n")[0])
 
     async def remove_staged(self, host: str, component: str, version: str, epoch: int) -> None:

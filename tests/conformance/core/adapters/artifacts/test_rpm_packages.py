@@ -16,7 +16,7 @@ import pytest
 
 from pawl.core.adapters.artifacts.catalog import Platform
 from pawl.core.adapters.artifacts.factory import artifact_store
-from pawl.core.adapters.hosts.runtimes import installable
+from pawl.core.adapters.hosts.runtimes.units import DRY_RUN
 from pawl.core.model.errors import ArtifactError
 from pawl.core.model.settings.artifacts import ArtifactsConfig
 from pawl.core.ports.artifacts import Artifact
@@ -122,6 +122,7 @@ class Machine:
         )
         for name in ("systemctl", "rpm"):
             (at / "bin" / name).chmod(0o755)
+        self.mounts = f"mount --bind {at}/etc /etc"
         self.environment = {**os.environ, "PATH": f"{at}/bin:{os.environ['PATH']}"}
         for version in (OLD, NEW):
             for name in NAMES:
@@ -130,7 +131,7 @@ class Machine:
 
     def run(self, *words: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
         """Run a command with this root's /etc mounted."""
-        inside = f'mount --bind {self.at}/etc /etc && exec "$@"'
+        inside = f'{self.mounts} && exec "$@"'
         return subprocess.run(
             ["unshare", "-m", "sh", "-c", inside, "sh", *words],
             env=self.environment,
@@ -139,6 +140,13 @@ class Machine:
             text=True,
             check=False,
         )
+
+    def dry_run(self, version: str) -> str:
+        """Return the cause for which staging rejects a release, or ""."""
+        args = [str(self.at / "var/epoch"), "5", "5", "", "try-packages", DRY_RUN]
+        done = self.run("sh", GUARD, *args, str(self.at / version))
+        assert done.returncode == 0, done.stderr
+        return done.stdout
 
     def install(self, version: str) -> subprocess.CompletedProcess[str]:
         """Install all packages of a release with the guard script, as pawl does."""
@@ -227,13 +235,17 @@ def test_install_waits_for_another_transaction_up_to_a_timeout(
     assert installed == (OLD if ended else NEW)
 
 
-def test_dry_run_reports_missing_dependencies(place: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize("cause", ["", "kubernetes-cni >= 1.9", "more space", "conflicts with"])
+def test_dry_run_fails_whenever_the_installation_does(
+    place: Path, tmp_path: Path, cause: str
+) -> None:
     machine = Machine(tmp_path, place)
-    build(tmp_path / "needs", "kubelet", NEW, requires="Requires: kubernetes-cni >= 1.9")
-    needs = next((tmp_path / "needs").rglob("*.rpm"))
-    shutil.copy(needs, machine.at / NEW / "kubelet.rpm")
-    dry_run = machine.run(
-        "sh", "-c", installable.DRY_RUN, "sh", str(machine.at / NEW), "kubelet.rpm"
-    )
-    (unmet,) = installable.unmet_dependencies(dry_run.stdout, frozenset(NAMES))
-    assert unmet.startswith(f"kubernetes-cni >= 1.9 is needed by kubelet-{NEW}")
+    fields = {"kubernetes-cni >= 1.9": f"Requires: {cause}", "conflicts with": "Conflicts: kubectl"}
+    build(tmp_path / "other", "kubelet", NEW, requires=fields.get(cause, ""))
+    shutil.copy(next((tmp_path / "other").rglob("*.rpm")), machine.at / NEW / "kubelet.rpm")
+    if cause == "more space":
+        (tmp_path / "root/usr").mkdir()
+        machine.mounts += f" && mount -t tmpfs -o size=4k none {tmp_path}/root/usr"
+    reported = machine.dry_run(NEW)
+    assert (bool(reported), cause in reported) == (bool(cause), True), reported
+    assert machine.install(NEW).returncode == (74 if cause else 0)

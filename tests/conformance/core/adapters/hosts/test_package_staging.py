@@ -1,4 +1,4 @@
-"""Packages are staged only if the host can install them, as checked by the real apt."""
+"""Packages are staged only if the host can install them, as checked by the real dpkg."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ Depends: {}
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshConfig]:
-    if not Path(SSHD).exists() or os.geteuid() != 0 or shutil.which("apt-get") is None:
-        pytest.skip("needs sshd, apt, and root for its logins")
+    if not Path(SSHD).exists() or os.geteuid() != 0 or shutil.which("dpkg") is None:
+        pytest.skip("needs sshd, dpkg, and root for its logins")
     with sshd(tmp_path_factory.mktemp("sshd")) as config:
         yield config
 
@@ -98,10 +98,7 @@ def test_missing_dependencies_are_reported_and_nothing_is_staged(
     server: SshConfig, tmp_path: Path
 ) -> None:
     files = [package(tmp_path, "kubelet", "kubernetes-cni (>= 1.9), dpkg (>= 99)")]
-    expected = (
-        r"cannot be installed on h1: kubelet Depends: kubernetes-cni \(>= 1.9\) but.*; "
-        r"kubelet Depends: dpkg \(>= 99\) but .* Install the missing dependencies"
-    )
+    expected = r"cannot be installed on h1: .*kubernetes-cni \(>= 1.9\).*dpkg \(>= 99\).* Fix that"
     with (
         tempfile.TemporaryDirectory(dir="/dev/shm") as base,
         pytest.raises(StepFailed, match=expected),

@@ -18,7 +18,7 @@ from functools import partial
 
 from pawl.core.adapters.artifacts.catalog import RELEASED_WITH
 from pawl.core.adapters.hosts import flagcheck, hashing, scripts, unit_reader
-from pawl.core.adapters.hosts.runtimes import containerd, installable
+from pawl.core.adapters.hosts.runtimes import containerd
 from pawl.core.adapters.hosts.runtimes.transfers import Transfers
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.formats.host_config import unit_edits
@@ -48,6 +48,7 @@ WAIT_FOR_EXIT = scripts.load("wait_for_unit_exit")
 It polls /proc, because each `systemctl` call takes 15 ms of CPU time from the component that is
 shutting down.
 """
+DRY_RUN = scripts.load("simulate_install")
 LIST_CAPABILITIES = scripts.load("list_capabilities")
 PACKAGED_BINARIES = "/usr/bin"
 """The directory in which packages install their binaries."""
@@ -106,7 +107,8 @@ class Units:
     ) -> None:
         async def upload(directory: str) -> None:
             await self._upload_files(host, component, directory, files)
-            await self._check_dependencies(host, component, version, directory, files)
+            if package_files(f.name for f in files):
+                await self._require_installable(host, f"{component} {version}", directory, epoch)
 
         await self.stage_with(host, component, version, files, epoch, upload)
 
@@ -154,20 +156,18 @@ class Units:
             await self._hosts.guarded(host, epoch, "remove", upload)
             raise
 
-    async def _check_dependencies(
-        self, host: str, component: str, version: str, directory: str, files: Sequence[StagedFile]
+    async def _require_installable(
+        self, host: str, release: str, directory: str, epoch: int
     ) -> None:
-        """Raise `StepFailed` if the packages staged on a host have unmet dependencies."""
-        names = package_files(f.name for f in files)
-        if not names:
-            return
-        packages = frozenset(name.rpartition(".")[0] for name in names)
-        argv = ["/bin/sh", "-c", installable.DRY_RUN, "sh", directory, names[0]]
-        output = await self._hosts.run(host, argv, seconds=self._timeouts.stage)
-        if lacking := "; ".join(installable.unmet_dependencies(output, packages)):
+        """Raise `StepFailed` if a dry run fails to install the packages in a host's directory."""
+        cause = await self._hosts.guarded(
+            host, epoch, "try-packages", DRY_RUN, directory, timeout=self._timeouts.stage
+        )
+        if cause:
             raise StepFailed(
-                f"the packages of {component} {version} cannot be installed on {host}: {lacking}. "
-                "Install the missing dependencies on the host, then run `pawl run`."
+                f"the packages of {release} cannot be installed on {host}: "
+                f"{single_line(cause[-2000:]).rstrip('.')}. Fix that on the host, then run "
+                "`pawl run`."
             )
 
     async def _upload_files(

@@ -2,6 +2,6 @@
 set -eu
 place=$1 into=$2
 shift 2
-mkdir -p -- "$into"
+(umask 022 && mkdir -p -- "$into")
 for name; do cp -- "$place/$name" "$into/$name"; done
 : >"$into/.saved" # read by facts.sh
