@@ -95,6 +95,7 @@ nav:
       - reference/findings.md
       - reference/report.md
       - reference/kubeconfig.md
+      - reference/proxies.md
       - reference/artifacts.md
       - reference/python.md
   - Explanation:

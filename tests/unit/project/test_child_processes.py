@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from support.calls import called_names
 from support.paths import ROOT
 
 SOURCE = ROOT / "src/pawl"
@@ -49,23 +50,9 @@ EXCEPTIONS = {
 
 def unpinned_launches(code: str) -> Iterator[str]:
     """Yield the calls and subclasses that start a process without the private kubeconfig."""
-    nodes, imported = list(ast.walk(ast.parse(code))), {}
-    for node in nodes:
-        if isinstance(node, ast.Import | ast.ImportFrom):
-            prefix = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
-            imported |= {a.asname or a.name: prefix + a.name for a in node.names}
-    for node in nodes:
-        if isinstance(node, ast.ClassDef):
-            used = [base.value if isinstance(base, ast.Subscript) else base for base in node.bases]
-        elif isinstance(node, ast.Call):
-            used = [node.func, *node.args[:1]]  # A thread or a partial gets it as an argument.
-        else:
-            continue
-        for name in (n for n in used if isinstance(n, ast.Name | ast.Attribute)):
-            first, dot, rest = ast.unparse(name).partition(".")
-            is_launcher = LAUNCHER.fullmatch(imported.get(first, first) + dot + rest)
-            if is_launcher and not PINNED.search(ast.unparse(node)):
-                yield ast.unparse(name)
+    for name, node in called_names(code):
+        if LAUNCHER.fullmatch(name) and not PINNED.search(ast.unparse(node)):
+            yield name
 
 
 @pytest.mark.parametrize(

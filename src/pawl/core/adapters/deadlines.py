@@ -53,6 +53,8 @@ def root_cause(error: BaseException, timeout_message: str = "") -> str:
         return timeout_message
     if isinstance(error, httpx2.LocalProtocolError):  # its message would include the token
         return "the request is not valid HTTP; check that its token has no line break"
+    if isinstance(error, httpx2.ProxyError):  # its cause would not mention the proxy
+        return str(error)
     first: BaseException | None = error
     while first is not None:
         if isinstance(first, ssl.SSLCertVerificationError):

@@ -9,6 +9,7 @@ import httpx2
 from pawl.core.adapters.config.semantics import is_loopback
 from pawl.core.adapters.deadlines import root_cause
 from pawl.core.adapters.download_retries import REQUIRED, RetryPolicy
+from pawl.core.kubeconfig.http_clients import http_client
 from pawl.core.model.errors import Unreachable
 
 
@@ -45,7 +46,7 @@ def _require_tls(request: httpx2.Request) -> None:
 
 def _read(url: str, max_bytes: int, timeout: httpx2.Timeout) -> bytes | None:
     with (
-        httpx2.Client(
+        http_client(
             timeout=timeout, follow_redirects=True, event_hooks={"request": [_require_tls]}
         ) as client,
         client.stream("GET", url) as response,

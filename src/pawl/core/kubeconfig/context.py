@@ -16,7 +16,7 @@ import msgspec
 
 from pawl.core import user_files
 from pawl.core.kubeconfig.files import kubeconfig_error, merge_context
-from pawl.core.kubeconfig.proxies import DEFAULT_PORTS, environment_proxy
+from pawl.core.kubeconfig.proxies import environment_proxy, is_valid_proxy
 from pawl.core.kubeconfig.tls import client_context, expiry_problem, load_key_pair
 
 
@@ -115,11 +115,8 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
             proxy = cluster.proxy_url or (
                 environment_proxy(cluster.server) and environment_proxy(url)
             )
-            if not proxy:
-                return None
-            parts = urlsplit(proxy)
-            if parts.scheme in DEFAULT_PORTS and parts.hostname and parts.port != 0:
-                return proxy
+            if not proxy or is_valid_proxy(proxy):
+                return proxy or None
         except ValueError:  # its message may contain a password
             pass
         setting = "its `proxy-url`" if cluster.proxy_url else "$HTTPS_PROXY"

@@ -19,7 +19,7 @@ import httpx2
 from pawl.core.documents.writing import dump
 from pawl.core.kubeconfig.credential import Credential, CredentialsUnavailable
 from pawl.core.kubeconfig.files import TOKEN_SOURCE, entry_of, read_document
-from pawl.core.kubeconfig.proxies import environment_proxy
+from pawl.core.kubeconfig.http_clients import http_client
 from pawl.core.kubeconfig.tls import client_context
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.json_input import decode_json
@@ -89,9 +89,7 @@ def _refresh(settings: dict[str, str], directory: Path) -> dict[str, str]:
     )
     client_id, secret = settings["client-id"], settings.get("client-secret", "")
     form = {"grant_type": "refresh_token", "refresh_token": refresh_token}
-    with httpx2.Client(
-        verify=tls, proxy=environment_proxy(issuer), trust_env=False, timeout=REQUEST_SECONDS
-    ) as client:
+    with http_client(tls, timeout=REQUEST_SECONDS) as client:
         discovery = client.get(f"{issuer}/.well-known/openid-configuration", follow_redirects=True)
         endpoint = _body(discovery)["token_endpoint"]
         if httpx2.URL(endpoint).scheme not in ("https", httpx2.URL(issuer).scheme):

@@ -13,17 +13,32 @@ _LOOPBACK = ("localhost", "127.0.0.0/8", "::1")
 
 
 def environment_proxy(url: str, environment: Mapping[str, str] = os.environ) -> str | None:
-    """Return the URL in $HTTPS_PROXY, or None if it is unset or $NO_PROXY excludes `url`."""
-    proxy = environment.get("HTTPS_PROXY") or environment.get("https_proxy")
+    """Return the proxy for a URL: $HTTPS_PROXY or $HTTP_PROXY, unless $NO_PROXY excludes it."""
+    target, variable = urlsplit(url), proxy_variable(url)
+    proxy = environment.get(variable) or environment.get(variable.lower())
     if not proxy:
         return None
     excluded = (environment.get("NO_PROXY") or environment.get("no_proxy", "")).lower().split(",")
-    target = urlsplit(url)
+    port = target.port or DEFAULT_PORTS.get(target.scheme)
     for entry in (*_LOOPBACK, *excluded):
-        pattern = entry.strip().removesuffix(f":{target.port or 443}").strip("[]")
+        pattern = entry.strip().removesuffix(f":{port}").strip("[]")
         if pattern == "*" or (pattern and _matches(target.hostname or "", pattern)):
             return None
     return proxy if "://" in proxy else f"http://{proxy}"
+
+
+def proxy_variable(url: str) -> str:
+    """Return the name of the environment variable that sets the proxy for a URL."""
+    return "HTTP_PROXY" if urlsplit(url).scheme == "http" else "HTTPS_PROXY"
+
+
+def is_valid_proxy(proxy: str) -> bool:
+    """Return whether a proxy's URL has a supported scheme, a host and a valid port."""
+    try:
+        parts = urlsplit(proxy)
+        return parts.scheme in DEFAULT_PORTS and bool(parts.hostname) and parts.port != 0
+    except ValueError:
+        return False
 
 
 def _matches(host: str, pattern: str) -> bool:

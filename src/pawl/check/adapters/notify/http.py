@@ -1,7 +1,7 @@
 """Webhook notifiers that post pawl's JSON format or Slack's format, which Mattermost also accepts.
 
-The webhook URL is a secret, so redirects are not followed and errors only include the HTTP status
-or the exception type. The `Idempotency-Key` header carries the notification ID.
+The webhook URL is a secret, so redirects are not followed and errors only include the HTTP status,
+the exception type or the proxy's error. The `Idempotency-Key` header carries the notification ID.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import msgspec
 from pawl.check.adapters.notify.secrets import Secret
 from pawl.check.ports.notifier import Undeliverable
 from pawl.core.adapters.call_log import logged
+from pawl.core.kubeconfig.http_clients import async_http_client
 from pawl.core.kubeconfig.tls import client_context
 from pawl.core.model.endpoints import LOOPBACK
 from pawl.core.model.errors import ConfigError
@@ -65,11 +66,8 @@ class WebhookNotifier:
         }
         try:
             async with (
-                httpx2.AsyncClient(
-                    verify=self._context,
-                    timeout=self._timeout,
-                    trust_env=False,
-                    follow_redirects=False,
+                async_http_client(
+                    self._context, timeout=self._timeout, follow_redirects=False
                 ) as client,
                 client.stream(
                     "POST", self._url.reveal(), content=content, headers=headers
@@ -77,7 +75,7 @@ class WebhookNotifier:
             ):
                 status = response.status_code
         except (httpx2.HTTPError, httpx2.InvalidURL, OSError) as error:
-            kind = type(error).__name__
+            kind = error if isinstance(error, httpx2.ProxyError) else type(error).__name__
             raise Undeliverable(f"notifier {self._name} is unreachable ({kind})") from None
         if not 200 <= status < 300:
             raise Undeliverable(f"notifier {self._name} returned HTTP {status}")

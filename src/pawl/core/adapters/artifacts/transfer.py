@@ -17,6 +17,7 @@ from pawl.core.adapters.artifacts.source import SourceUnavailable
 from pawl.core.adapters.deadlines import root_cause
 from pawl.core.adapters.download_retries import REQUIRED, RetryPolicy
 from pawl.core.adapters.pages import is_secure_url
+from pawl.core.kubeconfig.http_clients import async_http_client
 from pawl.core.model.errors import ArtifactError
 from pawl.core.ports.artifacts import ArtifactProgress, Download, ProgressCallback
 
@@ -171,7 +172,7 @@ async def download_client(
                 "could be modified in transit"
             )
 
-    async with httpx2.AsyncClient(
+    async with async_http_client(
         follow_redirects=True,
         event_hooks={"request": [refuse]},
         headers={"accept-encoding": "identity"},

@@ -66,6 +66,16 @@ fi
 		field Snapshotter
 		echo "${value:-overlayfs}"
 	}
+	# Before containerd 2.0, ctr downloads images itself. It needs the proxy and the CAs with which containerd pulls them.
+	use_daemon_environment() {
+		unset http_proxy https_proxy no_proxy HTTP_PROXY HTTPS_PROXY NO_PROXY
+		pid=$(systemctl show -p MainPID -- containerd.service)
+		while IFS= read -r setting; do
+			[ -z "$setting" ] || export "${setting?}"
+		done <<-SETTINGS
+			$(tr '\0' '\n' <"/proc/${pid#*=}/environ" | grep -iE '^((https?|no)_proxy|ssl_cert_(file|dir))=')
+		SETTINGS
+	} 2>/dev/null
 	case "$1 ${2-}" in
 	'ps -q')
 		ids=$(ctr containers ls -q "$filter") || exit
@@ -117,6 +127,7 @@ fi
 		if [ "$1" = inspecti ]; then # the digest
 			ctr images ls "name==\"$last\"" | awk 'NR == 2 { print $3 }' | grep .
 		else
+			use_daemon_environment
 			hosts=$(containerd config dump 2>/dev/null | sed -n "s/^ *config_path = [\"']\\(\\/[^:\"']*\\).*/\\1/p" | head -n 1)
 			ctr images pull --snapshotter "$(snapshotter)" --hosts-dir "${hosts:-/etc/containerd/certs.d}" "$last" || {
 				echo "(pulled with ctr, which ignores mirrors and credentials in config.toml; install crictl to use them)" >&2

@@ -20,6 +20,7 @@ from pawl.core import user_files
 from pawl.core.adapters.bounded import request_bounded
 from pawl.core.adapters.config.semantics import is_loopback
 from pawl.core.adapters.deadlines import root_cause
+from pawl.core.kubeconfig.http_clients import async_http_client
 from pawl.core.kubeconfig.tls import client_context
 from pawl.core.model.errors import ConfigError, Unreachable
 from pawl.core.model.settings.metrics import MetricsConfig
@@ -63,7 +64,7 @@ class Http:
                     f"{self._secret_file}"
                 ],
             )
-        verify: ssl.SSLContext | bool = True
+        verify = None
         if parts.scheme == "https":
             try:
                 verify = client_context(ca_file=config.ca)
@@ -71,9 +72,7 @@ class Http:
                     verify.load_cert_chain(config.cert, config.key or None)
             except (OSError, ssl.SSLError) as error:
                 raise ConfigError("pawl.yaml", [f"metrics: certificates: {error}"]) from error
-        self._client = httpx2.AsyncClient(
-            verify=verify, trust_env=False, timeout=config.timeout, follow_redirects=False
-        )
+        self._client = async_http_client(verify, timeout=config.timeout, follow_redirects=False)
 
     async def request(
         self,

@@ -15,8 +15,9 @@ from urllib.parse import urlsplit, urlunsplit
 
 import msgspec
 
+from pawl.core.kubeconfig.proxies import environment_proxy
 from pawl.core.kubeconfig.tls import client_context
-from pawl.core.model.endpoints import is_ip
+from pawl.core.model.endpoints import is_ip, with_port
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.kube import external_traffic
 from pawl.core.model.kube.api_common import has_ready_condition
@@ -29,6 +30,7 @@ from pawl.core.verify.prober.pacing import every
 from pawl.core.verify.prober.sink import Sink
 from pawl.core.verify.prober.transport import (
     AttemptFailed,
+    ConnectionLost,
     DialFailed,
     HttpRequest,
     NotProcessed,
@@ -36,6 +38,7 @@ from pawl.core.verify.prober.transport import (
 )
 
 DIAL_SECONDS = 0.5
+_HEADERS = {"connection": "close", "user-agent": "pawl-probe"}
 _Target = tuple[str, int, str, ssl.SSLContext | None]
 """The host, port, request path and TLS context of a probe target."""
 
@@ -164,13 +167,33 @@ class ServiceProber:
     ) -> int:
         """Send an HTTP GET and return its status code. The connect timeout does not apply if this
         is the `last` address to try."""
+        url = f"{'https' if tls else 'http'}://{with_port(host, port)}{path}"
+        if self._probe.urls and not self._tunnel and environment_proxy(url):
+            return await _get_through_proxy(url, tls)
         try:
             async with asyncio.timeout(None if last else DIAL_SECONDS):
                 connection = await Http1Connection.open(host, port, tls, tunnel=self._tunnel)
         except TimeoutError as error:
             raise DialFailed("no connection within 0.5 s") from error
         try:
-            headers = {"connection": "close", "user-agent": "pawl-probe"}
-            return await connection.status(HttpRequest("GET", path, headers=headers))
+            return await connection.status(HttpRequest("GET", path, headers=_HEADERS))
         finally:
             connection.close()
+
+
+async def _get_through_proxy(url: str, tls: ssl.SSLContext | None) -> int:
+    """Send an HTTP GET through the environment's proxy, and return its status code."""
+    import httpx2  # slow to import, and only needed with a proxy
+
+    from pawl.core.kubeconfig.http_clients import async_http_client
+
+    try:
+        async with (
+            async_http_client(tls, timeout=None) as client,
+            client.stream("GET", url, headers=_HEADERS) as response,
+        ):
+            return response.status_code
+    except httpx2.ProxyError as error:
+        raise DialFailed(str(error)) from error
+    except (httpx2.HTTPError, httpx2.InvalidURL, OSError) as error:
+        raise ConnectionLost(type(error).__name__) from error

@@ -20,6 +20,7 @@ from lab.archive import layer
 from pawl.core.adapters.artifacts.catalog import Platform
 from pawl.core.adapters.hosts.runtimes import images, pods, static_pods
 from pawl.core.planning.rollback.pods import LIST
+from support.proxy import refusing_proxy
 
 pytestmark = pytest.mark.skipif(
     os.geteuid() != 0 or not shutil.which("containerd") or bool(shutil.which("crictl")),
@@ -35,7 +36,8 @@ LABELS = {
 
 
 def run(socket: Path, script: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-    environment = {**os.environ, "CONTAINERD_ADDRESS": str(socket)}
+    path = f"{socket.parent}:{os.environ['PATH']}"
+    environment = {**os.environ, "CONTAINERD_ADDRESS": str(socket), "PATH": path}
     argv = ["sh", "-c", script, "sh", *arguments]
     return subprocess.run(argv, env=environment, capture_output=True, text=True, check=False)
 
@@ -59,8 +61,16 @@ def write_image(path: Path) -> None:
 
 
 @pytest.fixture(scope="module")
-def socket(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """Start containerd with one image and one container that is not running."""
+def proxy() -> Iterator[tuple[str, list[str]]]:
+    with refusing_proxy() as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def socket(
+    tmp_path_factory: pytest.TempPathFactory, proxy: tuple[str, list[str]]
+) -> Iterator[Path]:
+    """Start containerd with a proxy, one image and one container that is not running."""
     root = tmp_path_factory.mktemp("containerd")
     socket = root / "sock"
     (root / "config.toml").write_text(
@@ -69,8 +79,11 @@ def socket(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
         f'[grpc]\naddress = "{socket}"\n'
     )
     argv = ["containerd", "--config", str(root / "config.toml")]
-    with subprocess.Popen(argv, stderr=subprocess.DEVNULL) as daemon:
+    environment = {"PATH": os.environ["PATH"], "HTTPS_PROXY": proxy[0], "NO_PROXY": "a, b"}
+    with subprocess.Popen(argv, env=environment, stderr=subprocess.DEVNULL) as daemon:
         try:
+            (root / "systemctl").write_text(f"#!/bin/sh\necho MainPID={daemon.pid}\n")
+            (root / "systemctl").chmod(0o755)
             while not socket.exists():
                 assert daemon.poll() is None
                 time.sleep(0.05)
@@ -110,6 +123,14 @@ def test_preloaded_image_needs_no_registry_and_a_missing_one_fails(socket: Path)
     missing = run(socket, images.PULL, "127.0.0.1:1/coredns:v1.14.6")
     assert missing.returncode != 0
     assert "connection refused" in missing.stderr
+
+
+def test_image_is_pulled_through_the_proxy_of_containerd(
+    socket: Path, proxy: tuple[str, list[str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("no_proxy", "*")  # The kubelet's pulls ignore the SSH session's settings.
+    assert run(socket, images.PULL, "registry.invalid/coredns:v1.14.6").returncode != 0
+    assert set(proxy[1]) == {"registry.invalid:443"}
 
 
 def test_binaries_are_extracted_from_an_image(socket: Path, tmp_path: Path) -> None:
