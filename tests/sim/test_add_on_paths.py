@@ -15,10 +15,12 @@ from pawl.app.planning.helm_charts import preview_charts, with_charts
 from pawl.app.planning.plan import plan, plan_with_state
 from pawl.core.model.actions import InstallAddOn
 from pawl.core.model.errors import Refused
+from pawl.core.model.events import unannounced_changes
 from pawl.core.model.facts.add_ons import at_release
+from pawl.core.model.facts.charts import RevertedEdit
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.version import Minor
-from pawl.core.planning import overview
+from pawl.core.planning import overview, render
 from pawl.core.release_data.store import default_release_data
 from pawl.core.report import markdown, report
 from pawl.core.report.runbook import render_runbook
@@ -362,3 +364,50 @@ async def test_chart_is_rendered_for_the_apis_at_its_installation() -> None:
     assert "flowcontrol.apiserver.k8s.io/v1beta3/FlowSchema" in chart.removed_apis  # in 1.32
     assert "networking.k8s.io/v1/ServiceCIDR" in chart.added_apis  # in 1.33
     assert "resource.k8s.io/v1/DeviceClass" not in chart.added_apis  # in 1.34
+
+
+EDIT = RevertedEdit(subject="Deployment/agent", diff=("- spec.replicas: 5",), is_manual=True)
+
+
+@virtual
+async def test_manual_edit_that_helm_would_revert_stops_the_plan_and_the_step() -> None:
+    cluster = new_cluster()
+    cilium = add_release(cluster, "cilium")
+    upgrade = await plan(cluster.session(), ADD_ONS_ONLY)
+    cilium.edits = (EDIT,)
+    with pytest.raises(Refused, match=r"A018 .* overwrite Deployment/agent \(spec.replicas\)"):
+        await plan(cluster.session(), ADD_ONS_ONLY)
+    result = await run_plan(cluster, upgrade)
+    assert (result.outcome, installed(cluster)) == ("failed", [])
+    assert "edited after the plan" in result.why
+    cilium.edits = (replace(EDIT, is_manual=False),)
+    assert (await run_plan(cluster, upgrade)).outcome == "done"
+
+
+@virtual
+async def test_only_the_fields_that_the_plan_did_not_announce_are_reported() -> None:
+    cluster, image = new_cluster(), ('- spec.image: "a"', '+ spec.image: "b"')
+    cilium = add_release(cluster, "cilium")
+    cilium.chart_diffs = {"41.17.9": {"DaemonSet/agent": image}}
+    cilium.chart_crds = {"41.17.9": ("a.cilium.io",)}
+    upgrade = await plan(cluster.session(), ADD_ONS_ONLY)
+    assert dict(overview.key_facts(upgrade))["Changes"] == "3 objects"
+    assert image[1] in render.text(upgrade)
+    cilium.chart_diffs = {"41.17.9": {"DaemonSet/agent": (*image, "- spec.volumes: []")}}
+    assert (await run_plan(cluster, upgrade, run="run")).outcome == "done"
+    (change,) = unannounced_changes(cluster.journal.events("run"))
+    assert (change.subject, change.diff) == ("DaemonSet/agent", ("- spec.volumes: []",))
+
+
+@virtual
+async def test_rollback_plan_renders_the_previous_chart() -> None:
+    cluster = new_cluster()
+    cilium = add_release(cluster, "cilium")
+    assert (await run_plan(cluster, await plan(cluster.session(), ADD_ONS_ONLY))).outcome == "done"
+    cilium.edits = (EDIT,)
+    back = await planned_rollback(cluster.session("back"))
+    assert {c.subject: c.diff for c in back.changes or ()}[EDIT.subject] == EDIT.diff
+    assert "PAWL-A018" in {f.code for f in back.findings}
+    cilium.unknown.add("1.16.5")
+    with pytest.raises(Refused, match=r"(?s)rolled back to chart 41\.16\.5.*from pawl\.yaml"):
+        await planned_rollback(cluster.session("back"))

@@ -148,7 +148,7 @@ async def preview_charts(
                     version=helm.charts[install.version],
                     kubernetes=by_minor.get(minor, f"{minor}.0"),
                 )
-                charts.append(_with_api_changes(chart, start, release_data))
+                charts.append(with_api_changes(chart, start, release_data))
             rendered = await cluster.add_ons.preview(add_on, charts)
             pairs = list(zip(installs, rendered, strict=True))
             known = upgrade.with_previews({(add_on.workload, i.version): p for i, p in pairs})
@@ -163,12 +163,17 @@ async def preview_charts(
     return previews, skipped
 
 
-def _with_api_changes(chart: PlannedChart, start: Minor, release_data: ReleaseData) -> PlannedChart:
-    added, removed, end = set(), set(), Minor.parse(chart.kubernetes)
+def with_api_changes(chart: PlannedChart, start: Minor, release_data: ReleaseData) -> PlannedChart:
+    """Return a chart with the built-in APIs that differ from those of the minor version `start`."""
+    is_downgrade = Minor.parse(chart.kubernetes) < start
+    start, end = sorted((start, Minor.parse(chart.kubernetes)))
+    added, removed = set(), set()
     for api in release_data.apis if start < end else ():
         name, since = f"{api.api_version}/{api.kind}", api.served_from or api.introduced
         if api.removed and start < Minor.parse(api.removed) <= end:
             removed.add(name)
         elif api.default_served and since and start < Minor.parse(since) <= end:
             added.add(name)
+    if is_downgrade:
+        added, removed = removed, added
     return replace(chart, added_apis=frozenset(added), removed_apis=frozenset(removed))

@@ -11,6 +11,7 @@ from pawl.app.cluster import Cluster
 from pawl.app.planning.restart_checks import with_restart_checks
 from pawl.app.planning.template_preview import require_publishable, with_version_files
 from pawl.app.reporting.report import recent_runs
+from pawl.app.rollbacks.charts import with_rendered_charts
 from pawl.app.rollbacks.history import journal_run
 from pawl.app.rollbacks.readiness import with_findings, with_readiness
 from pawl.app.rollbacks.restarts import with_forced_restarts
@@ -100,6 +101,7 @@ async def plan_for_target(
         plan, findings=(*plan.findings, *waived, *manual_repair.skipped_workers(excluded, target))
     )
     plan = await with_forced_restarts(cluster, plan, state)
+    plan = await with_rendered_charts(cluster, plan, state)
     await require_publishable(state, plan, cluster.templates)
     plan = with_version_files(plan, cluster.templates)
     plan = await with_rollback_checksums(plan, state, cluster.artifacts, cluster.runtime)

@@ -16,6 +16,7 @@ from anyio import to_thread
 
 from pawl.core.adapters.charts import cluster
 from pawl.core.adapters.charts.calico import separate_crds
+from pawl.core.adapters.charts.changes import ReleaseChanges
 from pawl.core.adapters.charts.helm_cli import HelmCli
 from pawl.core.adapters.charts.preview import Previewer, reading_chart, render
 from pawl.core.adapters.charts.values import read_source
@@ -23,16 +24,18 @@ from pawl.core.adapters.files import write_atomic
 from pawl.core.adapters.kube import helm
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.helm_add_ons import read_release
+from pawl.core.adapters.kube.helm_manifests import objects
 from pawl.core.adapters.kube.objects import PodImages, WorkloadObject
 from pawl.core.adapters.kube.paths import namespaced_path, object_path
 from pawl.core.adapters.kube.pods import workload_of
 from pawl.core.adapters.kube.reader import WORKLOAD_KINDS
 from pawl.core.adapters.kube.rollouts import as_add_on
 from pawl.core.adapters.packs import commands
+from pawl.core.formats.chart_diffs import Diff
 from pawl.core.kubeconfig.private_files import private_directory
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts.add_ons import KUBE_PROXY
-from pawl.core.model.facts.charts import ChartPreview, PlannedChart
+from pawl.core.model.facts.charts import ChartPreview, PlannedChart, RevertedEdit
 from pawl.core.model.facts.workloads import AddOn, Images
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.kube.api_common import MetaPart
@@ -137,21 +140,37 @@ class LiveAddOns:
             with suppress(KubeRefused):
                 await self._client.done("DELETE", object_path("kube-system", "Pod", name), None)
 
-    async def install(self, add_on: AddOnConfig, version: str, *, dry_run: bool = False) -> None:
+    async def install(
+        self, add_on: AddOnConfig, version: str, *, dry_run: bool = False
+    ) -> dict[str, Diff]:
         argv = with_version(add_on.command, version)
         if not add_on.release:
             await self._run(add_on, *argv, *(add_on.dry_run if dry_run else ()))
-            return
+            return {}
         async with self._helm(add_on) as (cli, deployed):
             manifest = await cli.dry_run(version)
             # Server-side apply fails halfway if an operator has changed a field of the release, and
             # the dry run does not show that. `--force-conflicts` would discard the change.
             if deployed.apply_method == "ssa" and await cli.has_server_side_apply():
                 argv += ("--server-side=false",)
-        if not dry_run:
-            namespace = add_on.release.partition("/")[0]
-            await cluster.protect_data(self._client, namespace, deployed.manifest, manifest)
-            await self._run(add_on, *argv, f"--timeout={add_on.timeout:.0f}s")
+        if dry_run:
+            return {}
+        changes = await self._changes(cli, deployed)
+        before = await changes.read(await to_thread.run_sync(list, objects(manifest)))
+        namespace = add_on.release.partition("/")[0]
+        await cluster.protect_data(self._client, namespace, deployed.manifest, manifest)
+        await self._run(add_on, *argv, f"--timeout={add_on.timeout:.0f}s")
+        return await changes.since(before)
+
+    async def reverted_edits(self, add_on: AddOnConfig, version: str) -> list[RevertedEdit]:
+        async with self._helm(add_on) as (cli, deployed):
+            manifest = await to_thread.run_sync(list, objects(await cli.dry_run(version)))
+        changes = await self._changes(cli, deployed)
+        return (await changes.predict(manifest, ())).edits
+
+    async def _changes(self, cli: HelmCli, deployed: helm.Release) -> ReleaseChanges:
+        manifest = await to_thread.run_sync(list, objects(deployed.manifest))
+        return ReleaseChanges(self._client, cli.add_on.release, cli.values, manifest)
 
     async def preview(
         self, add_on: AddOnConfig, charts: Sequence[PlannedChart]
@@ -173,8 +192,10 @@ class LiveAddOns:
                 chart = PlannedChart(version=version, kubernetes=kubernetes)
                 return rendered.crds | await separate_crds(self._client, cli, chart)
 
-    async def apply_crds(self, add_on: AddOnConfig, crds: Sequence[dict[str, Any]]) -> None:
-        await cluster.apply_crds(self._client, add_on.release, crds)
+    async def apply_crds(
+        self, add_on: AddOnConfig, crds: Sequence[dict[str, Any]]
+    ) -> dict[str, Diff]:
+        return await cluster.apply_crds(self._client, add_on.release, crds)
 
     async def is_established(self, crd: str) -> bool:
         return await cluster.is_established(self._client, crd)

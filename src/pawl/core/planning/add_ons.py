@@ -7,7 +7,7 @@ in pawl.yaml are upgraded at the start of the plan, after the last node, or in e
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import pairwise
 
 from msgspec import UNSET
@@ -21,6 +21,7 @@ from pawl.core.model.actions import (
     UpgradeAddOns,
 )
 from pawl.core.model.actions.add_ons import ProxyLimits
+from pawl.core.model.changes import AnnouncedChange
 from pawl.core.model.facts.add_ons import (
     KUBE_PROXY,
     KUBEADM_ADD_ONS,
@@ -32,7 +33,9 @@ from pawl.core.model.facts.add_ons import (
     workers,
     workloads_of,
 )
+from pawl.core.model.facts.charts import ChartPreview
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState
+from pawl.core.model.plan import Step
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.add_ons import AddOnConfig, with_version
@@ -292,6 +295,20 @@ def _apply_crds(draft: Draft, install: InstallAddOn) -> None:
         f"upgrade and a rollback keeps: {abbreviate(preview.crds, 5)}."
     )
     draft.add(f"{_step_id_prefix(install)}/crds", action, phase="add-ons", why=why)
+
+
+def chart_changes(
+    steps: Iterable[Step], previews: Mapping[tuple[str, str], ChartPreview]
+) -> Iterator[AnnouncedChange]:
+    """Yield the changes of the Helm and CRD steps. `previews` is like `PlanEvidence.charts`."""
+    for step in steps:
+        action = step.action
+        if not isinstance(action, InstallAddOn | ApplyCrds):
+            continue
+        if preview := previews.get((action.workload, action.new)):
+            diffs = preview.crd_diffs if isinstance(action, ApplyCrds) else preview.diffs
+            for subject, diff in diffs.items():
+                yield AnnouncedChange(step=step.id, kind="object", subject=subject, diff=diff)
 
 
 def roll_back_configured_add_ons(draft: Draft, when: When) -> None:

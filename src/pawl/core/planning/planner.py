@@ -243,6 +243,7 @@ def plan_upgrade(
         )
     steps = _with_unique_approvals(_with_preflight(draft.steps))
     result = _assemble(draft, state, with_rollback_paths(steps, state))
+    result = result.announcing(add_ons.chart_changes(result.steps, known.charts))
     result = msgspec.structs.replace(
         result,
         findings=(*with_downtime(findings, result.downtime), *release_warnings(draft, state)),

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Protocol
 
-from pawl.core.model.facts.charts import ChartPreview, PlannedChart
+from pawl.core.formats.chart_diffs import Diff
+from pawl.core.model.facts.charts import ChartPreview, PlannedChart, RevertedEdit
 from pawl.core.model.facts.workloads import AddOn, Images
 from pawl.core.model.settings.add_ons import AddOnConfig
 
@@ -29,9 +30,19 @@ class AddOns(Protocol):
         """Delete kube-proxy pods. Pods whose deletion is refused are left to the rolling update."""
         ...
 
-    async def install(self, add_on: AddOnConfig, version: str, *, dry_run: bool = False) -> None:
+    async def install(
+        self, add_on: AddOnConfig, version: str, *, dry_run: bool = False
+    ) -> dict[str, Diff]:
         """Run the add-on's configured install command. Raises `StepFailed` on a nonzero exit
-        code. A Helm release keeps the CRDs and volume claims that the chart no longer has."""
+        code. A Helm release keeps the CRDs and volume claims that the chart no longer has.
+
+        Returns the diff of each object that Helm has changed, and nothing for another command.
+        """
+        ...
+
+    async def reverted_edits(self, add_on: AddOnConfig, version: str) -> list[RevertedEdit]:
+        """Make a dry run of a Helm upgrade, and return the edits that it would revert. Raises
+        `StepFailed` if the dry run fails."""
         ...
 
     async def charts(self, add_on: AddOnConfig, since: str) -> list[tuple[str, str]]:
@@ -54,8 +65,11 @@ class AddOns(Protocol):
         """Return the CRDs of a chart version that Helm does not upgrade, by name."""
         ...
 
-    async def apply_crds(self, add_on: AddOnConfig, crds: Sequence[dict[str, Any]]) -> None:
-        """Create or update CRDs, and keep all of their API versions. Raises `StepFailed`."""
+    async def apply_crds(
+        self, add_on: AddOnConfig, crds: Sequence[dict[str, Any]]
+    ) -> dict[str, Diff]:
+        """Create or update CRDs, keep all of their API versions, and return their diffs. Raises
+        `StepFailed`, for example if a CRD would prune an existing object."""
         ...
 
     async def is_established(self, crd: str) -> bool:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from functools import partial
 
 from pawl.core.engine import gate
 from pawl.core.engine.context import POLL_SECONDS, Context
 from pawl.core.engine.run_journal import read_run_state
+from pawl.core.formats.chart_diffs import Diff, fields_of, unannounced
 from pawl.core.model.actions import ApplyCrds, InstallAddOn, SetAddOnImages, UpgradeAddOns
 from pawl.core.model.binaries import HostComponent
+from pawl.core.model.changes import UnannouncedChange
 from pawl.core.model.conditions import HOLDS, Verdict, Violated
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.events import ProxyRolloutStalled
@@ -125,7 +128,8 @@ async def apply_crds(action: ApplyCrds, ctx: Context) -> str:
         return f"CRD {waiting[0]} is not established" if waiting else None
 
     async with gate.destructive(ctx, "apply-crds", action.workload, [is_unchanged], on_host=False):
-        await port.apply_crds(settings, [crds[name] for name in action.names])
+        diffs = await port.apply_crds(settings, [crds[name] for name in action.names])
+    _report_unannounced(diffs, ctx)
     if reason := await ctx.poll(blocker, settings.timeout, POLL_SECONDS):
         raise StepFailed(f"{reason}. Check it with `kubectl describe crd`, then run `pawl run`.")
     return f"applied {abbreviate(action.names)}."
@@ -168,12 +172,36 @@ async def _check_upgrade(action: InstallAddOn, settings: AddOnConfig, ctx: Conte
     await _wait_for_rollout(ctx, action.workload)
     if settings.release:
         await gate.require(ctx, partial(_can_install, action, ctx))
-        await ctx.ports.add_ons.install(settings, await _chart(action, settings, ctx), dry_run=True)
+        await _require_announced_edits(settings, await _chart(action, settings, ctx), ctx)
     else:
         for version in (action.old, action.new):
             ctx.waiting(f"a dry run of the command that installs {name} {version} is in progress.")
             await ctx.ports.add_ons.install(settings, version, dry_run=True)
     ctx.safe_point()
+
+
+async def _require_announced_edits(settings: AddOnConfig, chart: str, ctx: Context) -> None:
+    """Make Helm's dry run, and raise `StepFailed` if it reverts a manual edit that was made after
+    the plan."""
+    edits = await ctx.ports.add_ons.reverted_edits(settings, chart)
+    announced = ctx.plan.changes_of(ctx.step.id)
+    for edit in edits if announced else ():
+        # Only the values that are lost count, because a chart can generate the new ones.
+        lost = {line for line in edit.diff if not line.lstrip().startswith("+")}
+        if edit.is_manual and not lost.issubset(announced.get(edit.subject, ())):
+            raise StepFailed(
+                f"Helm would overwrite {abbreviate(fields_of(edit.diff))} of {edit.subject}, which "
+                "was edited after the plan was made. Add the edit to the release's values with "
+                "`helm upgrade` and the current chart, or revert it. Then run `pawl run`."
+            )
+
+
+def _report_unannounced(diffs: Mapping[str, Diff], ctx: Context) -> None:
+    """Report the fields that a Helm or CRD step has changed, and that its plan did not list."""
+    announced = ctx.plan.changes_of(ctx.step.id)
+    for subject, diff in diffs.items() if announced else ():  # Otherwise, no chart was rendered.
+        if lines := unannounced(diff, announced.get(subject, ())):
+            ctx.report_change(UnannouncedChange(subject=subject, diff=lines))
 
 
 async def _run_command(action: InstallAddOn, settings: AddOnConfig, ctx: Context) -> None:
@@ -259,7 +287,8 @@ async def _deploy_release(action: InstallAddOn, settings: AddOnConfig, ctx: Cont
     async with gate.destructive(ctx, "install-add-on", target, conditions, on_host=False):
         if was_killed:
             await ctx.ports.add_ons.unlock(settings)
-        await ctx.ports.add_ons.install(settings, chart)
+        diffs = await ctx.ports.add_ons.install(settings, chart)
+    _report_unannounced(diffs, ctx)
     if not await is_deployed():
         raise StepFailed(
             f"Helm succeeded, but release {settings.release} does not have version {action.new}. "

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from msgspec.structs import replace
 
+from pawl.core.formats.chart_diffs import CREATED, Diff
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.add_ons import KUBE_PROXY, at_release
-from pawl.core.model.facts.charts import ChartPreview, PlannedChart
+from pawl.core.model.facts.charts import ChartPreview, PlannedChart, RevertedEdit
 from pawl.core.model.facts.workloads import AddOn, Images
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.simulator.kubernetes.rollout import SECONDS_PER_POD
@@ -17,6 +18,10 @@ from pawl.simulator.process import SimPort
 
 COMMAND_SECONDS = 3.0
 """The duration of an install command such as `helm upgrade`."""
+
+
+def _created(crds: Iterable[str]) -> dict[str, Diff]:
+    return {f"CustomResourceDefinition/{name}": (CREATED,) for name in crds}
 
 
 class SimAddOns(SimPort):
@@ -52,15 +57,24 @@ class SimAddOns(SimPort):
         proxy.complete_at = available_at + SECONDS_PER_POD * len(left)  # The controller waits.
         world.changed("replace-proxies", " ".join(names))
 
-    async def install(self, add_on: AddOnConfig, version: str, *, dry_run: bool = False) -> None:
+    async def install(
+        self, add_on: AddOnConfig, version: str, *, dry_run: bool = False
+    ) -> dict[str, Diff]:
+        diffs: dict[str, Diff] = {}
         if add_on.release:
             found = (await self._call_api()).add_ons[add_on.workload]
             if found.helm and found.helm.is_pending:
                 raise StepFailed("another Helm operation is in progress.")
             if not found.crds.issuperset(found.chart_crds.get(version, ())):
                 raise StepFailed("the chart needs a CRD that does not exist.")
+            diffs = found.chart_diffs.get(version, {})
             version = {chart: app for app, chart in await self.charts(add_on, "")}[version]
         await self._deploy(add_on, version, dry_run=dry_run)
+        return diffs
+
+    async def reverted_edits(self, add_on: AddOnConfig, version: str) -> list[RevertedEdit]:
+        await self.install(add_on, version, dry_run=True)
+        return list((await self._call_api()).add_ons[add_on.workload].edits)
 
     async def charts(self, add_on: AddOnConfig, since: str) -> list[tuple[str, str]]:
         helm = (await self._call_api()).add_ons[add_on.workload].helm
@@ -81,8 +95,18 @@ class SimAddOns(SimPort):
             existing.update(new)
             error = "the chart rejects the release's values" if chart.version in rejected else ""
             stored = found.new_stored_versions.get(chart.version, {})
+            diffs: dict[str, Diff] = {add_on.workload: (f"~ chart {chart.version}",)}
+            diffs |= {edit.subject: edit.diff for edit in found.edits}
             previews.append(
-                ChartPreview(chart=chart, error=error, crds=tuple(new), new_stored_versions=stored)
+                ChartPreview(
+                    chart=chart,
+                    error=error,
+                    crds=tuple(new),
+                    new_stored_versions=stored,
+                    crd_diffs=_created(new),
+                    diffs=diffs | found.chart_diffs.get(chart.version, {}),
+                    reverted_edits=found.edits,
+                )
             )
         return previews
 
@@ -91,12 +115,15 @@ class SimAddOns(SimPort):
         found = (await self._call_api()).add_ons[add_on.workload]
         return {name: {"name": name} for name in found.chart_crds.get(version, ())}
 
-    async def apply_crds(self, add_on: AddOnConfig, crds: Sequence[dict[str, Any]]) -> None:
+    async def apply_crds(
+        self, add_on: AddOnConfig, crds: Sequence[dict[str, Any]]
+    ) -> dict[str, Diff]:
         world = await self._call_api()
         existing = world.add_ons[add_on.workload].crds
         if new := {crd["name"] for crd in crds} - existing:
             existing.update(new)
             world.changed("apply-crds", add_on.workload)
+        return _created(new)
 
     async def is_established(self, crd: str) -> bool:
         return any(crd in add_on.crds for add_on in (await self._call_api()).add_ons.values())

@@ -7,6 +7,7 @@ from math import ceil, inf
 
 from msgspec.structs import replace
 
+from pawl.core.model.facts.charts import RevertedEdit
 from pawl.core.model.facts.images import version_of
 from pawl.core.model.facts.workloads import AddOn, HelmRelease, Images
 
@@ -33,6 +34,10 @@ class SimAddOn:
     """The CRDs that each chart version needs, and that Helm does not install."""
     new_stored_versions: dict[str, dict[str, tuple[str, ...]]] = field(default_factory=dict)
     """The value of `ChartPreview.new_stored_versions` for each chart version that has one."""
+    chart_diffs: dict[str, dict[str, tuple[str, ...]]] = field(default_factory=dict)
+    """The diffs of the objects that each chart version changes."""
+    edits: tuple[RevertedEdit, ...] = ()
+    """The changes to the release's objects that Helm would revert."""
     crds: set[str] = field(default_factory=set)
     """The add-on's CRDs that exist in the cluster."""
     kube_versions: dict[str, str] = field(default_factory=dict)

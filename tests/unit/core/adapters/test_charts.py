@@ -11,7 +11,7 @@ import pytest
 from pawl.core.adapters.charts.helm_cli import error_reason
 from pawl.core.adapters.charts.values import ChartSource, read_source, removed_values
 from pawl.core.adapters.kube.helm_manifests import documents
-from pawl.core.formats import crds
+from pawl.core.formats import chart_diffs, crds
 from support.helm_charts import crd, write_files
 
 
@@ -79,3 +79,19 @@ def test_crd_with_the_label_of_a_flux_kustomization_is_not_overwritten() -> None
     live, new = crd("Widget", fields="a"), crd("Widget", fields="a b")
     live["metadata"]["labels"] = {"kustomize.toolkit.fluxcd.io/name": "crds"}
     assert "Flux manages it" in str(crds.skip_reason(live, new, "default/demo"))
+
+
+def test_writes_of_other_controllers_are_not_attributed_to_helm() -> None:
+    def webhooks(policy: str, injected: dict[str, Any]) -> dict[str, Any]:
+        owned = {
+            'k:{"name":"a"}': {"f:clientConfig": {"f:caBundle": {}}},
+            'k:{"name":"b"}': {".": {}},
+        }
+        managers = [{"manager": "injector", "fieldsV1": {"f:webhooks": owned}}]
+        items = [{"name": "a", "failurePolicy": policy, "clientConfig": injected}]
+        items += [{"name": "b"}] if injected else []
+        return {"kind": "Webhooks", "metadata": {"managedFields": managers}, "webhooks": items}
+
+    old, new = webhooks("Fail", {}), webhooks("Ignore", {"caBundle": "abc"})
+    diff = chart_diffs.describe(*chart_diffs.without_other_writers(old, new, ["helm"]))
+    assert chart_diffs.fields_of(diff) == ["webhooks[a].failurePolicy"]

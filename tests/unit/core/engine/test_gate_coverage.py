@@ -47,7 +47,7 @@ PORTS = {
     "add_ons": (
         add_ons.AddOns,
         "install apply_crds set_images unlock delete_proxy_pods",
-        "read charts chart_metadata chart_crds is_established preview proxy_pods",
+        "read charts chart_metadata chart_crds is_established preview proxy_pods reverted_edits",
     ),
     "kubeadm": (hosts.Kubeadm, "upgrade renew", "list_images pull_image restore_cri_socket"),
     "driver": (

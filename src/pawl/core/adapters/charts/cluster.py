@@ -13,6 +13,7 @@ from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.helm_manifests import object_names, objects_of
 from pawl.core.adapters.kube.paths import object_path, segment
 from pawl.core.formats import crds, pruning
+from pawl.core.formats.chart_diffs import Diff, describe, shorten, subject_of
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.plural import abbreviate, counted
@@ -21,6 +22,7 @@ from pawl.core.model.version import release_prefix
 CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 DATA_KINDS = (crds.KIND, "Namespace", "PersistentVolume", "PersistentVolumeClaim")
 """The kinds whose deletion also deletes data."""
+KEEP = {"helm.sh/resource-policy": "keep"}
 MAX_NAMED_FIELDS = 20
 _API = re.compile(r"\w[\w./-]*")
 _Object = dict[str, Any]
@@ -69,42 +71,54 @@ async def describe_pruning(client: KubeClient, live: crds.Crd, new: crds.Crd) ->
     return f"{abbreviate(sorted(fields), MAX_NAMED_FIELDS)} from {objects}"
 
 
-async def apply_crds(client: KubeClient, release: str, definitions: Sequence[crds.Crd]) -> None:
-    """Create or update CRDs, after the API server has accepted all of them in a dry run.
+async def apply_crds(
+    client: KubeClient, release: str, definitions: Sequence[crds.Crd]
+) -> dict[str, Diff]:
+    """Create or update CRDs, after the API server has accepted all of them in a dry run. Return
+    the diff of each.
 
     Raises:
         StepFailed: A CRD cannot be applied safely.
         Temporary: A CRD was changed concurrently.
     """
-    requests = []
+    changes, diffs = [], {}
     for new in definitions:
         name = new["metadata"]["name"]
-        # In a merge patch, null would delete the existing labels or annotations.
-        metadata = {key: new["metadata"].get(key) or {} for key in ("labels", "annotations")}
-        live = await find_crd(client, name)
-        if live is None:
-            requests.append(("POST", CRDS, new | {"metadata": metadata | {"name": name}}))
-            continue
-        merged = crds.with_existing_versions(live, new)
-        _require_stored_versions(live, new)
-        if not crds.differs(live, merged):
-            continue
-        if reason := crds.skip_reason(live, new, release):
-            raise StepFailed(f"cannot update CRD {name}, because {reason}. Create a new plan.")
-        await _require_stored_fields(client, live, new)
+        if live := await find_crd(client, name):
+            _require_stored_versions(live, new)
+            if not crds.differs(live, crds.with_existing_versions(live, new)):
+                continue
+            if reason := crds.skip_reason(live, new, release):
+                raise StepFailed(f"cannot update CRD {name}, because {reason}. Create a new plan.")
+            await _require_stored_fields(client, live, new)
+        changes.append((live, new))
+    for live, new in changes:
+        await write_crd(client, live, new, dry_run=True)
+    for live, new in changes:
+        written = await write_crd(client, live, new, dry_run=False)
+        diffs[subject_of(written)] = tuple(map(shorten, describe(live, written)))
+    return diffs
+
+
+async def write_crd(
+    client: KubeClient, live: crds.Crd | None, new: crds.Crd, *, dry_run: bool
+) -> crds.Crd:
+    """Create a CRD or update the `live` one, and return the result. See `apply_crds`."""
+    name = new["metadata"]["name"]
+    # In a merge patch, null would delete the existing labels or annotations.
+    metadata = {key: new["metadata"].get(key) or {} for key in ("labels", "annotations")}
+    method, path, body = "POST", CRDS, new | {"metadata": metadata | {"name": name}}
+    if live:
         metadata["resourceVersion"] = live["metadata"]["resourceVersion"]
-        body = {"metadata": metadata, "spec": _spec_patch(merged["spec"], live["spec"])}
-        requests.append(("PATCH", f"{CRDS}/{segment(name)}", body))
-    for dry_run in (True, False):
-        for method, path, body in requests:
-            try:
-                await client.send(
-                    method, path, body, _Object, patch=method == "PATCH", dry_run=dry_run
-                )
-            except KubeRefused as error:
-                if error.code == 409:
-                    raise Temporary("a CRD has changed since it was read.", delay=1.0) from error
-                raise
+        spec = _spec_patch(crds.with_existing_versions(live, new)["spec"], live["spec"])
+        method, path = "PATCH", f"{CRDS}/{segment(name)}"
+        body = {"metadata": metadata, "spec": spec}
+    try:
+        return await client.send(method, path, body, _Object, patch=bool(live), dry_run=dry_run)
+    except KubeRefused as error:
+        if error.code == 409:
+            raise Temporary("a CRD has changed since it was read.", delay=1.0) from error
+        raise
 
 
 def _spec_patch(new: _Object, live: _Object) -> _Object:
@@ -153,7 +167,7 @@ async def protect_data(client: KubeClient, namespace: str, old: str, new: str) -
             await _require_stored_fields(client, live, crd)
     before = await to_thread.run_sync(object_names, old, DATA_KINDS, namespace)
     after = await to_thread.run_sync(object_names, new, DATA_KINDS, namespace)
-    body = {"metadata": {"annotations": {"helm.sh/resource-policy": "keep"}}}
+    body = {"metadata": {"annotations": KEEP}}
     for own_namespace, kind, name in sorted(before - after):
         if kind == "PersistentVolumeClaim":
             path = object_path(own_namespace, kind, name)

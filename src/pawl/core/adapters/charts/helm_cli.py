@@ -103,9 +103,16 @@ class HelmCli:
 def error_reason(output: str, values: object) -> str:
     """Return Helm's error message on one line, without the values that may be secrets."""
     reason = output.partition("Error: ")[2].partition("Use --debug flag")[0]
+    reason = redact(without_secrets(reason, values))
+    return single_line(shorten(reason, MAX_REASON_LENGTH)).rstrip(".")
+
+
+def without_secrets(text: str, values: object) -> str:
+    """Return a text without those of a release's values that may be secrets."""
     for secret in sorted(_secrets(values), key=len, reverse=True):
-        reason = re.sub(rf"(?<![^\W_]){re.escape(secret)}(?![^\W_])", REDACTED, reason)
-    return single_line(shorten(redact(reason), MAX_REASON_LENGTH)).rstrip(".")
+        if secret in text:
+            text = re.sub(rf"(?<![^\W_]){re.escape(secret)}(?![^\W_])", REDACTED, text)
+    return text
 
 
 def _secrets(node: object, *, is_secret: bool = False) -> Iterator[str]:

@@ -11,14 +11,16 @@ from msgspec.structs import replace
 
 from pawl.core.adapters.charts import cluster
 from pawl.core.adapters.charts.calico import separate_crds
+from pawl.core.adapters.charts.changes import ReleaseChanges
 from pawl.core.adapters.charts.helm_cli import HelmCli, RenderedChart
 from pawl.core.adapters.charts.values import ChartSource, read_source, removed_values
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.helm import Release
-from pawl.core.adapters.kube.helm_manifests import objects_of
-from pawl.core.formats import crds
+from pawl.core.adapters.kube.helm_manifests import objects, objects_of
+from pawl.core.formats import chart_diffs, crds
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.charts import ChartPreview, PlannedChart
+from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Minor
 
 
@@ -77,6 +79,11 @@ class Previewer:
         does not check their ownership annotations, which `kubectl replace` removes."""
         self._irreversible: set[tuple[str, str]] = set()
         """The CRDs and stored versions that earlier previews have reported."""
+        self._changes = ReleaseChanges(
+            client, helm.add_on.release, helm.values, objects(deployed.manifest)
+        )
+        self._changed_apis: set[str] = set()
+        """The APIs whose CRDs the previews change, so that the cluster's schemas are outdated."""
 
     async def preview(self, chart: PlannedChart) -> ChartPreview:
         result, previous = ChartPreview(chart=chart), self._previous
@@ -90,8 +97,9 @@ class Previewer:
                 rendered = await render(
                     self._helm, archive, apis, chart.kubernetes, self._kubernetes
                 )
-                rendered.crds |= await separate_crds(self._client, self._helm, chart)
-                result = await self._with_crds(result, rendered)
+                if not chart.is_rollback:
+                    rendered.crds |= await separate_crds(self._client, self._helm, chart)
+                    result = await self._with_crds(result, rendered)
                 result = replace(result, missing_apis=self._missing_apis(chart, rendered, source))
                 earlier = {name: [*copies] for name, copies in self._templated.items()}
                 result = await self._with_templated_crds(result, rendered)
@@ -99,10 +107,22 @@ class Previewer:
             # Only the server finds conflicts with existing objects, and only for its current state.
             is_next = previous is self._deployed and not (result.crds or result.missing_apis)
             if is_next and Minor.parse(chart.kubernetes) == Minor.parse(self._kubernetes):
-                await self._helm.dry_run(chart.version)
+                rendered.objects = list(objects(await self._helm.dry_run(chart.version)))
+            with reading_chart():
+                return await self._with_diffs(result, rendered)
         except StepFailed as error:
             return replace(result, error=str(error))
-        return result
+
+    async def _with_diffs(self, result: ChartPreview, rendered: RenderedChart) -> ChartPreview:
+        for name in (*result.crds, *result.templated_crds):
+            self._changed_apis |= crds.apis(self._crds[name])
+        predicted = await self._changes.predict(rendered.objects, self._changed_apis)
+        release = {self._helm.add_on.workload: (f"~ a new revision, chart {result.chart.version}",)}
+        error = ""
+        if predicted.rejections and not result.lost_versions:  # These have their own finding.
+            error = f"the API server rejects {abbreviate(predicted.rejections).rstrip('.')}"
+        edits = tuple(predicted.edits)
+        return replace(result, error=error, diffs=release | predicted.diffs, reverted_edits=edits)
 
     def _new_stored_versions(
         self, earlier: dict[str, list[crds.Crd]]
@@ -139,7 +159,7 @@ class Previewer:
         return await cluster.describe_pruning(self._client, live, new) if live else None
 
     async def _with_crds(self, result: ChartPreview, rendered: RenderedChart) -> ChartPreview:
-        changed, skipped, lost, pruned = [], {}, {}, {}
+        changed, skipped, lost, pruned, diffs = [], {}, {}, {}, {}
         for name, new in sorted(rendered.crds.items()):
             live = await self._find(name)
             merged = crds.with_existing_versions(live, new) if live else new
@@ -155,9 +175,18 @@ class Previewer:
                     pruned[name] = fields
             elif live is None or crds.differs(live, merged):
                 changed.append(name)
-                self._crds[name] = crds.after_update(live, merged)
+                real = await cluster.find_crd(self._client, name)
+                written = await cluster.write_crd(self._client, real, merged, dry_run=True)
+                diff = map(chart_diffs.shorten, chart_diffs.describe(live, written))
+                diffs[chart_diffs.subject_of(written)] = tuple(diff)
+                self._crds[name] = crds.after_update(live, written)
         return replace(
-            result, crds=tuple(changed), skipped_crds=skipped, lost_versions=lost, pruned=pruned
+            result,
+            crds=tuple(changed),
+            crd_diffs=diffs,
+            skipped_crds=skipped,
+            lost_versions=lost,
+            pruned=pruned,
         )
 
     async def _with_templated_crds(

@@ -12,12 +12,27 @@ class PlannedChart(Fact, frozen=True, kw_only=True):
         kubernetes: The release of the API servers at that time.
         added_apis: The built-in APIs that are added until then, such as "batch/v1/CronJob".
         removed_apis: The built-in APIs that are removed until then.
+        is_rollback: Whether this is a downgrade, which keeps the CRDs from `crds/`.
     """
 
     version: str
     kubernetes: str
     added_apis: frozenset[str] = frozenset()
     removed_apis: frozenset[str] = frozenset()
+    is_rollback: bool = False
+
+
+class RevertedEdit(Fact, frozen=True, kw_only=True):
+    """The fields of an object that were changed outside Helm, and that Helm would overwrite.
+
+    Attributes:
+        diff: The lines of the object's diff that concern these fields.
+        is_manual: Whether the changes come from kubectl, as opposed to a controller.
+    """
+
+    subject: str
+    diff: tuple[str, ...]
+    is_manual: bool
 
 
 class ChartPreview(Fact, frozen=True, kw_only=True):
@@ -36,6 +51,8 @@ class ChartPreview(Fact, frozen=True, kw_only=True):
             add-on cannot simply keep the cluster's CRD.
         new_stored_versions: The versions that this upgrade starts to store and that the templates
             of an earlier chart lack, by CRD. The API server would reject that chart's CRD.
+        crd_diffs: The diff of each of the `crds`, by object.
+        diffs: The diffs of the objects that Helm changes, including the release itself.
     """
 
     chart: PlannedChart
@@ -49,3 +66,6 @@ class ChartPreview(Fact, frozen=True, kw_only=True):
     lost_versions: dict[str, tuple[str, ...]] = {}
     pruned: dict[str, str] = {}
     new_stored_versions: dict[str, tuple[str, ...]] = {}
+    crd_diffs: dict[str, tuple[str, ...]] = {}
+    diffs: dict[str, tuple[str, ...]] = {}
+    reverted_edits: tuple[RevertedEdit, ...] = ()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import pairwise
 
+from pawl.core.formats.chart_diffs import fields_of
 from pawl.core.model.facts.add_ons import attempted_release, release_of
 from pawl.core.model.facts.charts import ChartPreview
 from pawl.core.model.findings import Code, Finding, Subject, finding
@@ -162,29 +163,54 @@ def rendered_charts(facts: Facts) -> Iterator[Finding]:
     """Report the problems that pawl found when it rendered the planned charts."""
     previews = facts.evidence.charts if facts.evidence else {}
     for (workload, _), preview in previews.items():
-        subject, chart = Subject("add-on", workload, part=workload), preview.chart
-        failure = f"cannot be upgraded to chart {chart.version} on Kubernetes {chart.kubernetes}"
-        if preview.error:
-            remedy = (
-                "Fix the cause, for example by changing the values with `helm upgrade` and the "
-                "current chart. If no values suit both charts, perform this upgrade yourself."
+        yield from chart_findings(workload, preview)
+
+
+def chart_findings(workload: str, preview: ChartPreview) -> Iterator[Finding]:
+    """Report the problems of one rendered chart, in an upgrade or a rollback."""
+    subject, chart = Subject("add-on", workload, part=workload), preview.chart
+    verb = "rolled back" if chart.is_rollback else "upgraded"
+    failure = f"cannot be {verb} to chart {chart.version} on Kubernetes {chart.kubernetes}"
+    if preview.error:
+        remedy = (
+            "Fix the cause, for example by changing the values with `helm upgrade` and the "
+            "current chart. If no values suit both charts, install that chart yourself."
+        )
+        yield finding(Code.HELM_WOULD_FAIL, subject, f"{failure}: {preview.error}.", remedy)
+    if preview.missing_apis:
+        apis = abbreviate(sorted(preview.missing_apis), 5)
+        remedy = "Install the missing CRDs, or disable these objects in the release's values."
+        yield finding(
+            Code.HELM_WOULD_FAIL,
+            subject,
+            f"{failure}: the cluster will not serve {apis}.",
+            remedy,
+        )
+    if preview.removed_values:
+        keys = ", ".join(preview.removed_values)
+        message = f"sets values that chart {chart.version} no longer has: {keys}."
+        remedy = "Find their replacements in the vendor's upgrade notes."
+        yield finding(Code.CHART_VALUE_REMOVED, subject, message, remedy)
+    yield from _edit_findings(subject, preview)
+    yield from _crd_findings(subject, preview)
+
+
+def _edit_findings(subject: Subject, preview: ChartPreview) -> Iterator[Finding]:
+    """Report the edits that Helm would revert. A controller repeats its own, and a rollback is
+    meant to revert the attempts to fix the new version."""
+    for is_manual in (True, False):
+        edits = [
+            f"{edit.subject} ({abbreviate(fields_of(edit.diff), 5)})"
+            for edit in preview.reverted_edits
+            if edit.is_manual == is_manual
+        ]
+        if edits:
+            message = (
+                f"was changed {'with kubectl' if is_manual else 'outside Helm'}, and chart "
+                f"{preview.chart.version} would overwrite {abbreviate(edits, 10)}."
             )
-            yield finding(Code.HELM_WOULD_FAIL, subject, f"{failure}: {preview.error}.", remedy)
-        if preview.missing_apis:
-            apis = abbreviate(sorted(preview.missing_apis), 5)
-            remedy = "Install the missing CRDs, or disable these objects in the release's values."
-            yield finding(
-                Code.HELM_WOULD_FAIL,
-                subject,
-                f"{failure}: the cluster will not serve {apis}.",
-                remedy,
-            )
-        if preview.removed_values:
-            keys = ", ".join(preview.removed_values)
-            message = f"sets values that chart {chart.version} no longer has: {keys}."
-            remedy = "Find their replacements in the vendor's upgrade notes."
-            yield finding(Code.CHART_VALUE_REMOVED, subject, message, remedy)
-        yield from _crd_findings(subject, preview)
+            warn = preview.chart.is_rollback or not is_manual
+            yield finding(Code.HELM_REVERTS_EDIT, subject, message, warn=warn)
 
 
 def _crd_findings(subject: Subject, preview: ChartPreview) -> Iterator[Finding]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 import subprocess
@@ -24,6 +25,7 @@ from pawl.core.adapters.charts.cluster import CRDS
 from pawl.core.adapters.files import write_atomic
 from pawl.core.adapters.kube import KubeClient
 from pawl.core.adapters.kube.helm import history
+from pawl.core.formats.chart_diffs import CREATED, DELETED, fields_of
 from pawl.core.kubeconfig.files import extract_context
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.charts import ChartPreview, PlannedChart
@@ -31,6 +33,7 @@ from pawl.core.model.facts.workloads import HelmRelease
 from pawl.core.model.settings.add_ons import with_version
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.rules.add_ons import unfinished_remedy
+from support.binaries import binaries
 from support.helm_charts import crd, write_files
 from support.kube_apiserver import Api, api_server
 from support.third_party import conda_package
@@ -462,3 +465,124 @@ async def test_crds_come_from_calicos_separate_chart(release: Release) -> None:
         await anyio.sleep(0.1)
     await port.install(config, "v3.32.1")
     assert (await release.read()).version == "3.32.1"
+
+
+def application(custom_kind: str, *, is_new: bool) -> dict[str, Any]:
+    """Return the files of a chart whose new version adds, changes and removes many fields."""
+
+    def pick(old: Any, new: Any) -> Any:
+        return new if is_new else old
+
+    def item(api_version: str, kind: str, name: str, **fields: Any) -> dict[str, Any]:
+        metadata = {"name": name, "labels": {"chart": pick("old", "new"), "team": "a"}}
+        return {"apiVersion": api_version, "kind": kind, "metadata": metadata, **fields}
+
+    source = pick({"value": "1"}, {"valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}})
+    container = {
+        "name": "app",
+        "image": pick("app:1", "app:2"),
+        "args": ["--fast", pick("--old", "--new")],
+        "env": [{"name": "A", **source}, {"name": pick("B", "C"), "value": "1"}],
+        "ports": [{"containerPort": 80}, {"containerPort": pick(81, 82)}],
+        "resources": {"limits": {"cpu": "1000m", "memory": "1024Mi"}},
+        "readinessProbe": pick({"tcpSocket": {"port": 80}}, {"httpGet": {"port": 80}}),
+    }
+    pod = {
+        "containers": [container],
+        "hostNetwork": False,
+        "nodeSelector": None,
+        "tolerations": [{"key": "gpu", "operator": "Exists"}],
+        "volumes": [{"name": "data", **pick({"emptyDir": {}}, {"hostPath": {"path": "/data"}})}],
+    }
+    labels = {"app": "demo"}
+    spec = {
+        "replicas": 2,
+        "selector": {"matchLabels": labels},
+        "template": {"metadata": {"labels": labels}, "spec": pod},
+    }
+    objects = [
+        item("apps/v1", "Deployment", "demo", spec=spec),
+        item("v1", "Service", "demo", spec={"ports": [{"name": "web", "port": pick(80, 8080)}]}),
+        item("v1", "Secret", "demo", stringData={"same": "hunter2", "other": pick("s3cr3t", "x")}),
+        item("v1", "ServiceAccount", pick("removed", "added")),
+        item("example.com/v1", custom_kind, "demo", a="1", b=pick("1", "2")),
+    ]
+    files = {f"templates/{each['kind']}.yaml": each for each in objects}
+    return files | {"crds/a.yaml": crd(custom_kind, fields="a b")}
+
+
+POD = "/spec/template/spec"
+KEPT_EDITS = {
+    f"{POD}/containers/0/env/0": {"name": "PROXY", "value": "proxy"},
+    f"{POD}/containers/0/ports/1": {"containerPort": 9090},
+    f"{POD}/containers/0/resources/requests": {"cpu": "1m"},
+    f"{POD}/containers/1": {"name": "sidecar", "image": "sidecar"},
+    f"{POD}/priorityClassName": "high",
+}
+REVERTED_EDITS = {
+    "/metadata/labels/team": "b",
+    f"{POD}/containers/0/args/0": "--debug",
+    f"{POD}/containers/0/resources/limits/memory": "2Gi",
+    f"{POD}/nodeSelector": {"disk": "ssd"},
+    f"{POD}/tolerations/0": {"operator": "Exists"},
+}
+
+
+@pytest.fixture(scope="module")
+def kubectl(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return binaries("kubectl", OLD, tmp_path_factory.mktemp("bin")) / "kubectl"
+
+
+async def edit_with_kubectl(kubectl: Path, release: Release, edits: dict[str, Any]) -> None:
+    patch = json.dumps([{"op": "add", "path": path, "value": v} for path, v in edits.items()])
+    options = (f"--kubeconfig={release.api.kubeconfig}", f"--namespace={release.namespace}")
+    await anyio.run_process(
+        [kubectl, *options, "patch", "deploy/demo", "--type=json", f"-p={patch}"]
+    )
+
+
+@pytest.mark.parametrize("major", [3, 4])
+async def test_preview_predicts_each_change_that_helm_makes(
+    major: int,
+    kubectl: Path,
+    release: Release,
+    helm_paths: dict[int, str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setenv("PATH", helm_paths[major], os.pathsep)
+    kind = f"Tunable{major}"
+    release.publish(application(kind, is_new=False), application(kind, is_new=True))
+    await edit_with_kubectl(kubectl, release, KEPT_EDITS)
+    assert await release.port.reverted_edits(release.config, "4.1.0") == []
+    await edit_with_kubectl(kubectl, release, REVERTED_EDITS)
+    scale = f"/apis/apps/v1/namespaces/{release.namespace}/deployments/demo/scale"
+    await release.client.done("PATCH", scale, {"spec": {"replicas": 5}}, patch=True)
+    operand = f"/apis/example.com/v1/{kind.lower()}s/demo"
+    await release.client.done("PATCH", operand, {"a": "5", "b": "5"}, patch=True)
+
+    upgrade, rollback = await release.preview("4.1.0", "4.0.0")
+    assert (upgrade.error, rollback.error, rollback.reverted_edits) == ("", "", ())
+    edits = {(e.subject, e.is_manual): len(fields_of(e.diff)) for e in upgrade.reverted_edits}
+    assert edits == {
+        ("Deployment/demo", True): len(REVERTED_EDITS),
+        ("Deployment/demo", False): 1,
+        (f"{kind}/demo", False): 1,
+    }
+    assert upgrade.diffs["ServiceAccount/removed"] == (DELETED,)
+    assert fields_of(upgrade.diffs["Secret/demo"])[:2] == ["data.other", "metadata.labels.chart"]
+    assert "s3cr3t" not in str(upgrade)
+    for preview in (upgrade, rollback):
+        actual = await release.port.install(release.config, preview.chart.version)
+        assert actual.keys() == preview.diffs.keys() - {release.config.workload}
+        for subject, diff in actual.items():
+            length = 1 if diff[0] == CREATED else len(diff)
+            assert diff[:length] == preview.diffs[subject][:length]
+
+
+async def test_preview_reports_an_object_that_the_api_server_rejects(release: Release) -> None:
+    renamed = DEPLOYMENT.replace("{app: demo}", "{app: other}")
+    release.publish(*({"templates/app.yaml": text} for text in (DEPLOYMENT, DEPLOYMENT, renamed)))
+    first, second = await release.preview("4.1.0", "4.2.0")
+    assert first.error == ""
+    assert f"rejects {release.namespace}/Deployment/demo" in second.error
+    assert "immutable" in second.error
