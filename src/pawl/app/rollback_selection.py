@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import islice
 
 from msgspec import Struct
@@ -23,7 +24,7 @@ from pawl.app.rollbacks.restore import (
 )
 from pawl.core.engine.run_journal import read_run_outline
 from pawl.core.model.actions.action import is_unread
-from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.errors import JournalLost, PawlError, Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.plan import Origin, Plan, Target
@@ -104,7 +105,8 @@ async def find_rollback(
         Refused: A run is in progress, or the rollback is impossible or ambiguous. The error lists
             the alternatives.
     """
-    check_free(cluster.lock)
+    with suppress(JournalLost):  # A preview needs no shared database, and a run takes the lock.
+        check_free(cluster.lock)
     _require_no_interrupted_repair(cluster)
     history = await read_history(cluster, request.run)
     selection = await select_rollback(cluster, history, request, report, is_preview=is_preview)

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from pawl.app.session.complete import Session
+from pawl.app.session.journal_fallback import JournalFallback
 from pawl.core.model.errors import ConfigError
 
 T = TypeVar("T")
@@ -21,7 +22,10 @@ T = TypeVar("T")
 
 @asynccontextmanager
 async def open_session(
-    path: Path | str | None = None, *, offline: bool = False
+    path: Path | str | None = None,
+    *,
+    offline: bool = False,
+    fallback: JournalFallback | None = None,
 ) -> AsyncIterator[Session]:
     """Load a pawl.yaml and yield a session for the cluster that it describes.
 
@@ -29,6 +33,7 @@ async def open_session(
         path: The pawl.yaml to load. Defaults to the file that `find_config` finds.
         offline: Skip the checks of credential files. Use this for commands that need only the
             journal, so that a missing key cannot block `pawl runs pause`.
+        fallback: Replaces the journal if it fails. Never pass it for a session that starts a run.
 
     Raises:
         ConfigError: The configuration is invalid. The error lists every problem.
@@ -41,11 +46,11 @@ async def open_session(
     async with AsyncExitStack() as stack:
         files = ScheduleFile(config, found)
         if config.simulator is None:
-            yield Session(config, found, stack, files)
+            yield Session(config, found, stack, files, fallback)
         else:
             from pawl.app.simulated.simulation import SimulatedSession
 
-            yield SimulatedSession(config, found, stack, files)
+            yield SimulatedSession(config, found, stack, files, fallback)
 
 
 def run_in_loop(main: Coroutine[Any, Any, T], path: Path | str | None = None) -> T:

@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 _DISK_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 """The errno values that indicate a full or failing disk. Such an error includes no file name if it
 occurred while writing to a stream."""
+_NO_TEMPORARY_DIRECTORY = "No usable temporary directory"
+"""The message of `tempfile` if every candidate directory is full or read-only."""
 
 _STANDARD_ERROR = 2
 
@@ -158,6 +160,9 @@ def _run(args: list[str], dispatch: Callable[[list[str]], object]) -> None:
             target = error.filename or "the output"
             print(f"pawl: {target}: {error.strerror}", file=sys.stderr)
             _discard_output()
+            sys.exit(exit_codes.ERROR)
+        if isinstance(error, FileNotFoundError) and _NO_TEMPORARY_DIRECTORY in str(error):
+            print(f"pawl: {error.strerror}. Free some disk space, or set TMPDIR.", file=sys.stderr)
             sys.exit(exit_codes.ERROR)
         # This is a bug. Print the traceback, but avoid Python's exit code 1, which means
         # "findings".

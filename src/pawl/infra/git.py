@@ -48,10 +48,12 @@ class Git:
         return self._output("cat-file", "blob", f"{commit}:{name}")
 
     def uncommitted(self, path: Path) -> tuple[str, ...]:
-        """Return the files in this directory that differ from HEAD."""
+        """Return the files in this directory that differ from HEAD. A .gitignore does not count,
+        because pawl adds its own files to it."""
         args = ("--porcelain", "-z", "--no-renames", "--untracked-files=all")
         lines = self._output("status", *args, "--", _absolute_path(path))
-        return tuple(line[3:] for line in lines.split("\0") if line)
+        names = (line[3:] for line in lines.split("\0") if line)
+        return tuple(name for name in names if Path(name).name != ".gitignore")
 
     def is_merged_into(self, branch: str) -> bool | None:
         """Return whether HEAD is merged into the branch, or None if the branch is unknown."""

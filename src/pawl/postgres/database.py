@@ -23,8 +23,7 @@ import psycopg
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from pawl.core.adapters.config.semantics import is_loopback
-from pawl.core.adapters.store.entries import JOURNAL_FAILURE_ADVICE
-from pawl.core.model.errors import JournalLost, PawlError
+from pawl.core.model.errors import JOURNAL_FAILURE_ADVICE, JournalLost, PawlError
 
 IDLE_SESSION_TIMEOUT = 20
 """Seconds after which the server closes an idle session. A run queries the database every 5 s, or

@@ -17,6 +17,8 @@ from support.sim.drill import Drill
 from support.sim.harness import virtual
 from support.sim.settings import NEW
 
+pytestmark = pytest.mark.system
+
 OWN_FILES = ("README.md", "app.db", "terraform/main.tf", "logs/notes.log", "groups/web/main.tf")
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from functools import cached_property
 
@@ -29,11 +29,11 @@ from pawl.core.verify.checks.silencing import SilenceSetup
 class MetricsWiring:
     """The components configured by the `metrics` section of pawl.yaml, created on first use.
 
-    `stack` closes their connections.
+    `stack` closes their connections. Only `gating` opens the journal.
     """
 
     def __init__(
-        self, config: Config, journal: Journal, clock: Clock, stack: AsyncExitStack
+        self, config: Config, journal: Callable[[], Journal], clock: Clock, stack: AsyncExitStack
     ) -> None:
         self._config, self._policy = config.metrics, config.policy.metric_checks
         self._journal, self._clock, self._stack = journal, clock, stack
@@ -121,7 +121,7 @@ class MetricsWiring:
         if policy.mode == "advisory":
             advisory_reason = "because policy.metric_checks.mode is advisory."
         elif policy.mode == "backtested":
-            stored, now = self._journal.find(Backtested), self._clock.now()
+            stored, now = self._journal().find(Backtested), self._clock.now()
             backtest = stored[-1].result if stored else None
             advisory_reason = replay.backtest_blocker(
                 backtest, self.digest, MAX_FALSE_ALARM_RATE, now

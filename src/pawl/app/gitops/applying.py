@@ -198,8 +198,7 @@ def require_merged(repository: Git, folder: Path, branch: str) -> Commit:
     """
     commit = repository.head()
     reasons = []
-    # pawl adds its own files to a .gitignore, which does not affect the upgrade.
-    if modified := [n for n in repository.uncommitted(folder) if Path(n).name != ".gitignore"]:
+    if modified := repository.uncommitted(folder):
         names = ", ".join(modified[:MAX_LISTED_FILES]) + (
             " …" if modified[MAX_LISTED_FILES:] else ""
         )

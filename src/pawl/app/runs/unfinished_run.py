@@ -25,7 +25,7 @@ async def close_superseded_run(cluster: Cluster) -> None:
             await run_records.close_if_superseded(cluster, await cluster.observer.observe())
 
 
-def _has_journal(cluster: Cluster) -> bool:
+def has_journal(cluster: Cluster) -> bool:
     """Return whether the journal exists. A read-only command must not create it."""
     return bool(cluster.config.store) or Path(cluster.config.state).exists()
 
@@ -41,7 +41,7 @@ async def describe_unfinished_run(cluster: Cluster, state: ClusterState) -> list
     record = await run_records.latest_run(cluster, state)
     lines: list[str] = []
     try:
-        runs = cluster.journal.runs() if _has_journal(cluster) else ()
+        runs = cluster.journal.runs() if has_journal(cluster) else ()
         if runs:
             await run_records.close_if_superseded(cluster, state)
         if record and record.run not in runs and record.outcome not in ENDED:

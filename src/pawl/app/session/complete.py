@@ -45,7 +45,7 @@ class Session(ApiSession):
     def measuring(self) -> MetricsWiring:
         from pawl.app.factories.measuring import MetricsWiring
 
-        return MetricsWiring(self.config, self.journal, self.clock, self._stack)
+        return MetricsWiring(self.config, lambda: self.journal, self.clock, self._stack)
 
     @property
     def health_checks(self) -> MetricCheckSetup | None:

@@ -13,6 +13,7 @@ from pawl.core.model.environment import NO_CLUSTER, for_cluster
 from pawl.core.model.settings.config import Config
 
 if TYPE_CHECKING:
+    from pawl.app.session.journal_fallback import JournalFallback
     from pawl.core.adapters.config.schedule_file import ScheduleFile
     from pawl.core.kubeconfig.pinned import PinnedKubeconfig
     from pawl.core.ports.artifacts import Artifacts
@@ -30,11 +31,16 @@ class LocalSession:
     """
 
     def __init__(
-        self, config: Config, path: Path, stack: AsyncExitStack, files: ScheduleFile | None = None
+        self,
+        config: Config,
+        path: Path,
+        stack: AsyncExitStack,
+        files: ScheduleFile | None = None,
+        fallback: JournalFallback | None = None,
     ) -> None:
         self.config = config
         self.path = path
-        self._stack, self._files = stack, files
+        self._stack, self._files, self._fallback = stack, files, fallback
 
     @cached_property
     def state_dir(self) -> Path:
@@ -81,6 +87,12 @@ class LocalSession:
 
     @cached_property
     def journal(self) -> Journal:
+        if self._fallback is None:
+            return self._stored_journal
+        return self._fallback.wrap(lambda: self._stored_journal)
+
+    @cached_property
+    def _stored_journal(self) -> Journal:
         from pawl.app.factories.store import open_journal
         from pawl.core.adapters.store import SqliteJournal
 

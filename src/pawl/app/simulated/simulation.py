@@ -13,10 +13,12 @@ import signal
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from contextvars import ContextVar
+from functools import cached_property
 from pathlib import Path
-from typing import NoReturn
+from typing import NoReturn, cast
 
 from pawl.app.session.complete import Session
+from pawl.app.session.journal_fallback import JournalFallback
 from pawl.core.adapters.config.schedule_file import ScheduleFile
 from pawl.core.model.errors import ConfigError, PawlError
 from pawl.core.model.events import AnyEvent
@@ -52,9 +54,15 @@ class SimulatedSession(Session):
     """A session whose cluster is simulated and persists between processes."""
 
     def __init__(
-        self, config: Config, path: Path, stack: AsyncExitStack, files: ScheduleFile
+        self,
+        config: Config,
+        path: Path,
+        stack: AsyncExitStack,
+        files: ScheduleFile,
+        fallback: JournalFallback | None = None,
     ) -> None:
-        super().__init__(config, path, stack, files)
+        super().__init__(config, path, stack, files, fallback)
+        self._file: WorldFile | None = None
         if world := IN_MEMORY_WORLD.get():
             self.observer = self._connect(world).observer
             return
@@ -63,10 +71,22 @@ class SimulatedSession(Session):
         self._file = file = WorldFile(directory, World(created_at=0.0))
         file.load()
         self.observer = _ReloadingObserver(self._connect(file.world).process, file)
-        lock = _SavingLock(self.lock, file)
-        vars(self).update(lock=lock, journal=_SavingJournal(self.journal, lock.save_if_held))
         if file.kill_after_stop:
-            file.world.on("after", "stop", file.kill_after_stop, self._kill)
+            file.world.on("after", "stop", file.kill_after_stop, lambda _: _kill(file))
+
+    @cached_property
+    def journal(self) -> Journal:
+        return cast(Journal, _SavingJournal(super().journal, self._save_if_locked))
+
+    @cached_property
+    def lock(self) -> LocalLock:
+        return (
+            cast(LocalLock, _SavingLock(super().lock, self._file)) if self._file else super().lock
+        )
+
+    def _save_if_locked(self) -> None:
+        if isinstance(lock := vars(self).get("lock"), _SavingLock):
+            lock.save_if_held()
 
     def _connect(self, world: World) -> SimSession:
         _require_simulated_hosts(self.config, self.path, world)
@@ -76,16 +96,17 @@ class SimulatedSession(Session):
         vars(self).update({name: getattr(simulated, name) for name in SIMULATED_ATTRIBUTES})
         return simulated
 
-    def _kill(self, _: World) -> None:
-        self._file.kill_after_stop = ""
-        self._file.save()
-        os.kill(os.getpid(), signal.SIGKILL)
-
     def _require_real_cluster(self, *_: object) -> NoReturn:
         raise PawlError(f"this command needs a real cluster, but {self.path} selects the simulator")
 
     connections = gateway = property(_require_real_cluster)
     _client = _require_real_cluster  # type: ignore[assignment]
+
+
+def _kill(file: WorldFile) -> None:
+    file.kill_after_stop = ""
+    file.save()
+    os.kill(os.getpid(), signal.SIGKILL)
 
 
 def _require_simulated_hosts(config: Config, path: Path, world: World) -> None:

@@ -173,7 +173,7 @@ async def images(
     /,
     *,
     config: ConfigFile = None,
-) -> None:
+) -> int:
     """List the official images of a plan's releases, to copy them to a private registry.
 
     The list includes intermediate releases. It does not include the images of `add_ons`.
@@ -185,11 +185,14 @@ async def images(
     """
     from pawl.app.runs.selection import select_plan
     from pawl.app.wiring import open_session
+    from pawl.cli.optional_journal import OptionalJournal
     from pawl.core.planning.plan_releases import plan_images
 
-    async with open_session(config, offline=True) as session:
+    journal = OptionalJournal()
+    async with open_session(config, offline=True, fallback=journal) as session:
         for image in plan_images(select_plan(session.journal, plan)):
             print(image)
+    return journal.exit_code()
 
 
 @app.command

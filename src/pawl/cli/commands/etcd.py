@@ -16,6 +16,7 @@ from pawl.app.snapshots import etcd_data, etcd_restore, preparation, verificatio
 from pawl.app.snapshots.etcd_restore import RestoreResult
 from pawl.app.snapshots.preparation import PreparedRestore
 from pawl.cli import exit_codes, tabular
+from pawl.cli.optional_journal import OptionalJournal
 from pawl.cli.options import ConfigFile, Output
 from pawl.core.model.errors import Refused
 
@@ -74,7 +75,8 @@ def restore(
 
     Without SSH access, the command changes nothing and prints the manual procedure.
 
-    Exit codes: 0 restored, 1 restored with warnings, 2 refused, 4 failed.
+    Exit codes: 0 restored, 1 restored with warnings, 2 refused, 3 restored without the journal,
+    4 failed.
 
     For example:
 
@@ -94,13 +96,14 @@ def restore(
         Restore the snapshot even if it appears to belong to another cluster.
     """
     prepare = partial(preparation.prepare, finish=finish, other_cluster=allow_other_cluster)
+    journal = OptionalJournal()  # A restore keeps its progress in a file of its own.
 
     async def preview() -> PreparedRestore:
-        async with wiring.open_session(config) as session:
+        async with wiring.open_session(config, fallback=journal) as session:
             return await prepare(session, file, _report)
 
     async def execute(confirmed: PreparedRestore | None) -> RestoreResult:
-        async with wiring.open_session(config) as session:
+        async with wiring.open_session(config, fallback=journal) as session:
             prepared = await prepare(session, file, _report)
             if confirmed is None:
                 _summarize(prepared)
@@ -117,7 +120,7 @@ def restore(
     except preparation.ManualRestore as manual:
         _report(f"Restore the snapshot manually. {manual.procedure}")
         raise
-    return print_restore(result, output, finish=finish)
+    return journal.exit_code(print_restore(result, output, finish=finish))
 
 
 def print_restore(result: RestoreResult, output: Output, *, finish: bool = False) -> int:

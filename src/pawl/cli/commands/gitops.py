@@ -22,6 +22,7 @@ from pawl.cli import exit_codes
 from pawl.cli.commands import rehearse as rehearse_command
 from pawl.cli.commands.plan import refusal_code
 from pawl.cli.identity import ci_actor
+from pawl.cli.optional_journal import OptionalJournal
 from pawl.cli.options import OUTPUT, SWITCH, ProgressFormat
 from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
 from pawl.core.adapters.config import load_config
@@ -60,7 +61,8 @@ async def plan(environment: Environment, /, *, rehearse: Annotated[bool, SWITCH]
     rehearse
         Add a rehearsal of the plan. This is the default if `policy.require_rehearsal` is set.
     """
-    async with wiring.open_session(_config(environment)) as session:
+    journal = OptionalJournal()
+    async with wiring.open_session(_config(environment), fallback=journal) as session:
         terraform, folder = session.infrastructure, _folder(environment)
         repository = session.repository if describe_checkout(session.repository, folder) else None
         preview = await propose(session, _name(environment), terraform, repository)
@@ -86,7 +88,7 @@ async def plan(environment: Environment, /, *, rehearse: Annotated[bool, SWITCH]
         return rehearse_command.exit_code(preview.rehearsal)
     if preview.refused:
         return refusal_code(Refused(preview.refused, preview.blockers))
-    return exit_codes.DONE
+    return journal.exit_code()
 
 
 @app.command

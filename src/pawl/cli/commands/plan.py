@@ -15,6 +15,7 @@ from cyclopts import Parameter
 
 from pawl.cli import exit_codes
 from pawl.cli.changes import describe_changes
+from pawl.cli.optional_journal import OptionalJournal
 from pawl.cli.options import OUTPUT, SWITCH, ConfigFile
 from pawl.cli.tabular import document
 from pawl.core.adapters.files import write_atomic
@@ -130,7 +131,11 @@ def print_text(text: str, *, wrapped: bool = True) -> None:
 
 
 async def plan_live(
-    given: Path | None, goal: Goal, without: Sequence[str] = (), by: str = ""
+    given: Path | None,
+    goal: Goal,
+    journal: OptionalJournal,
+    without: Sequence[str] = (),
+    by: str = "",
 ) -> Plan:
     """Create a plan for the live cluster and save it in the journal."""
     from pawl.app.operator_commands import record_plan_author
@@ -141,7 +146,7 @@ async def plan_live(
     from pawl.cli.identity import current_operator
     from pawl.output.artifact_progress import ProgressLines
 
-    async with open_session(given) as session:
+    async with open_session(given, fallback=journal) as session:
         if run := active_run_notice(session):
             print(run, file=sys.stderr)
         with ProgressLines() as lines:
@@ -280,10 +285,15 @@ def plan(
         renew_certificates=renew_certificates,
         defragment_etcd=defragment_etcd,
     )
+    journal = OptionalJournal()
     try:
         if from_state is None:
-            new_plan = run_in_loop(plan_live(config, requested, without, by), config)
+            new_plan = run_in_loop(plan_live(config, requested, journal, without, by), config)
             next_hint = f"Approve it with: pawl approve {new_plan.digest[:12]}"
+            if journal.error:
+                next_hint = (
+                    "This plan was not saved. To approve it, fix the journal and plan again."
+                )
         else:
             new_plan, next_hint = anyio.run(_plan_from_saved_state, config, requested, from_state)
         if out is not None:
@@ -295,12 +305,12 @@ def plan(
     except OSError as error:
         raise PawlError(f"{out or from_state}: {error.strerror}") from error
     if output == "markdown":
-        return _print_runbook(new_plan, config, from_state)
+        return journal.exit_code(_print_runbook(new_plan, config, from_state))
     if print_plan(new_plan, output, details=details) and output in ("text", "table"):
         if output == "text" and not details:
             print("Add --details to see every step.")
         print(next_hint)
-    return 0
+    return journal.exit_code()
 
 
 def _print_runbook(outcome: Plan | Refused, config: Path | None, from_state: Path | None) -> int:

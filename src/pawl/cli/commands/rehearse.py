@@ -12,6 +12,7 @@ from pawl.app.rehearsals import rehearse as use_case
 from pawl.app.runs.selection import select_plan
 from pawl.cli import exit_codes
 from pawl.cli.commands.plan import print_text
+from pawl.cli.optional_journal import OptionalJournal
 from pawl.cli.options import OUTPUT, ConfigFile
 from pawl.cli.tabular import document
 from pawl.core.decision.rehearsal_policy import control_plane_hops, rehearsal_blocker
@@ -53,7 +54,8 @@ async def rehearse(
     snapshot
         An existing etcd snapshot of this cluster. By default, pawl takes a temporary snapshot.
     """
-    async with wiring.open_session(config) as session:
+    journal = OptionalJournal()
+    async with wiring.open_session(config, fallback=journal) as session:
         selected = select_plan(session.journal, plan)
         result = await rehearse_with_progress(session, selected, snapshot=snapshot)
         if output == "text":
@@ -61,7 +63,7 @@ async def rehearse(
             print(_next_step(session, selected, result))
         else:
             print(document(result, output), end="")
-    return exit_code(result)
+    return journal.exit_code(exit_code(result))
 
 
 async def rehearse_with_progress(

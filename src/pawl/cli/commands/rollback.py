@@ -22,6 +22,7 @@ from pawl.cli.commands.plan import Nodes, print_text
 from pawl.cli.commands.report import print_summary
 from pawl.cli.goal import parse_rollback
 from pawl.cli.identity import current_operator
+from pawl.cli.optional_journal import OptionalJournal
 from pawl.cli.options import OUTPUT, ConfigFile, ProgressFormat
 from pawl.cli.prompt import confirm, is_interactive
 from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
@@ -106,13 +107,14 @@ async def rollback(
         restore=restore,
         emulate=emulate,
     )
-    async with wiring.open_session(config) as session:
+    journal = OptionalJournal()
+    async with wiring.open_session(config, fallback=None if yes else journal) as session:
         with ProgressLines() as lines:
             selection = await find_rollback(session, request, lines, is_preview=not yes)
         rollback_plan, command = selection.plan, selection.request.command
         if found := selection.restore:
             if not (yes and allow_data_loss) or found.manual_steps:
-                return _describe_restore(selection, found, output, yes=yes)
+                return journal.exit_code(_describe_restore(selection, found, output, yes=yes))
             restored = await etcd_restore.roll_back(
                 session, found.snapshot, found.versions, _print_stderr, by=current_operator()
             )
@@ -126,13 +128,20 @@ async def rollback(
             if yes and (failure := unaccepted_failure(session)):
                 print(failure.message, file=stream)
                 return exit_codes.BY_RESULT[failure.result]
-            return 0
+            return journal.exit_code()
         if output != "json":
             _print_preview(rollback_plan, selection.state)
         elif not yes:
             print(encode(rollback_plan).decode().rstrip())
         if restore:
             _print_stderr(f"Afterward, restore the snapshot. To review the restore:\n    {command}")
+        if journal.error:
+            print(
+                f"To run this rollback, fix the journal first. Then run:\n    {command} --yes",
+                file=stream,
+            )
+            return journal.exit_code()
+        journal.is_required = True  # The operator may now confirm a repair.
         if not (yes or restore) and output != "json" and rollback_plan.is_repair:
             yes = is_interactive() and await confirm(_repair_question(rollback_plan))
         if not yes:

@@ -30,6 +30,7 @@ from pawl.cli import exit_codes
 from pawl.cli.changes import describe_changes
 from pawl.cli.command_list import add_subcommands
 from pawl.cli.identity import current_operator
+from pawl.cli.optional_journal import OptionalJournal
 from pawl.cli.options import OUTPUT, SWITCH, ConfigFile, Output, ProgressFormat
 from pawl.cli.tabular import emit, print_table
 from pawl.core.decision import approvals
@@ -202,7 +203,8 @@ async def run(
 
     if prepare and (dry_run or now):
         raise Refused(["--prepare cannot be combined with --dry-run or --now."])
-    async with wiring.open_session(config) as session:
+    journal = OptionalJournal()
+    async with wiring.open_session(config, fallback=journal if dry_run else None) as session:
         if prepare:
             from pawl.app.prepare import prepare as stage
 
@@ -213,7 +215,9 @@ async def run(
         if dry_run:
             from pawl.app.dry_run import simulate_run
 
-            return print_dry_run(await simulate_run(session, plan_or_run), output)
+            return journal.exit_code(
+                print_dry_run(await simulate_run(session, plan_or_run), output)
+            )
         plan, run_id = select_run(session.journal, plan_or_run, session.clock.now())
         require_same_cluster(plan, session.config.cluster)
         if now:

@@ -15,8 +15,9 @@ from rich.live import Live
 from pawl.app import wiring
 from pawl.app.cluster import Cluster
 from pawl.app.reporting.status import status as read_status
-from pawl.app.runs.unfinished_run import describe_unfinished_run
+from pawl.app.runs.unfinished_run import describe_unfinished_run, has_journal
 from pawl.cli import exit_codes, status_tables
+from pawl.cli.optional_journal import OptionalJournal
 from pawl.cli.options import SWITCH, ConfigFile, Format, Output
 from pawl.cli.tabular import document
 from pawl.core.model.facts.cluster import ClusterState
@@ -47,8 +48,12 @@ def status(
     """
 
     async def execute() -> int:
-        async with wiring.open_session(config) as session:
-            return await (show_continuously if watch else show)(session, output)
+        journal = OptionalJournal()
+        async with wiring.open_session(config, fallback=journal) as session:
+            if has_journal(session):
+                session.journal.runs()  # A fault gives the same warning in every output format.
+            code = await (show_continuously if watch else show)(session, output)
+        return journal.exit_code(code)
 
     return anyio.run(execute)
 

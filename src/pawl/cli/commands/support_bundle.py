@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Annotated
 
 from pawl.app import wiring
+from pawl.cli.optional_journal import OptionalJournal
 from pawl.cli.options import SWITCH, ConfigFile
 from pawl.core.adapters.files import write_atomic
 
@@ -42,12 +43,15 @@ async def support_bundle(
     """
     from pawl.app.reporting.support_bundle import collect
 
-    async with wiring.open_session(config, offline=True) as session:
+    journal = OptionalJournal()
+    async with wiring.open_session(config, offline=True, fallback=journal) as session:
         bundle = await collect(session, run, offline=offline)
         now = session.clock.now()
     path = out or Path(time.strftime("pawl-support-%Y%m%d-%H%M%S.tar.gz", time.gmtime(now)))
+    if journal.error:
+        bundle.errors.append(f"journal: {journal.error.cause}")
     write_atomic(path, bundle.archive(now))
     for error in bundle.errors:
         print(f"warning: not collected: {error}", file=sys.stderr)
     print(f"Wrote {path}. It contains host names and addresses; review it before you share it.")
-    return 0
+    return journal.exit_code()

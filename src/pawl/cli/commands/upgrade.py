@@ -30,6 +30,7 @@ from pawl.cli.commands.report import print_summary
 from pawl.cli.commands.run import print_dry_run, run_in_windows
 from pawl.cli.goal import parse_goal
 from pawl.cli.identity import current_operator
+from pawl.cli.optional_journal import OptionalJournal
 from pawl.cli.options import SWITCH, ConfigFile
 from pawl.cli.prompt import confirm, is_interactive
 from pawl.cli.prompting_screen import PromptingScreen
@@ -181,8 +182,8 @@ async def _reach(
 
     `ran` is the plan that this command has already run.
     """
-    changes = describe_changes(ran)
-    async with wiring.open_session(config) as session:
+    changes, journal = describe_changes(ran), OptionalJournal(is_required=not options.dry_run)
+    async with wiring.open_session(config, fallback=journal) as session:
         await close_superseded_run(session)
         unfinished = _unfinished_plan(
             session, goal, may_continue=options.yes and not options.dry_run
@@ -190,19 +191,20 @@ async def _reach(
     if unfinished:
         return await _run_and_report(unfinished, goal, options, config, rehearse)
     try:
-        plan = await plan_command.plan_live(config, goal)
+        plan = await plan_command.plan_live(config, goal, journal)
     except Refused as refused:
         return plan_command.print_refusal(refused, "text", changes)
     if not plan_command.print_plan(plan, "text"):
-        async with wiring.open_session(config, offline=True) as session:
+        async with wiring.open_session(config, offline=True, fallback=journal) as session:
             skips = unreported_skips(session.journal, goal, plan)
-            return _print_problems([*unaccepted_problems(session, goal), *skips])
+            return journal.exit_code(_print_problems([*unaccepted_problems(session, goal), *skips]))
     print(flush=True)
-    async with wiring.open_session(config) as session:
+    async with wiring.open_session(config, fallback=journal) as session:
         if options.dry_run:
             from pawl.app.dry_run import simulate_run
 
-            return print_dry_run(await simulate_run(session, plan.digest), "table")
+            result = await simulate_run(session, plan.digest)
+            return journal.exit_code(print_dry_run(result, "table"))
         if options.yes:
             require_not_canceled(session.journal, goal)
         prompt = confirm if is_interactive() and not options.yes else None

@@ -14,6 +14,7 @@ from pawl.app.reporting.verify import evaluate_now, run_backtest
 from pawl.app.session.complete import Session
 from pawl.cli import exit_codes, tabular
 from pawl.cli.command_list import add_subcommands
+from pawl.cli.optional_journal import OptionalJournal
 from pawl.cli.options import ConfigFile, Format, Output
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import ConfigError
@@ -103,16 +104,19 @@ async def verify(
     ]
     if errors:
         raise ConfigError("pawl verify", errors)
-    async with wiring.open_session(config) as session:
+    journal = OptionalJournal()
+    async with wiring.open_session(config, fallback=journal) as session:
         measurer = session.measuring.require_collector(check)
         if backtest:
-            return await _backtest(session, measurer, windows, days, output, save=not check)
+            return await _backtest(
+                session, measurer, journal, windows, days, output, save=not check
+            )
         evaluation = await evaluate_now(session, measurer, new, minutes)
     if output == "table":
         _print(evaluation, everything=all_)
     else:
         sys.stdout.write(tabular.document(evaluation, output))
-    return EXIT_CODE_BY_VERDICT[evaluation.verdict]
+    return journal.exit_code(EXIT_CODE_BY_VERDICT[evaluation.verdict])
 
 
 def _print(evaluation: MetricEvaluation, *, everything: bool) -> None:
@@ -164,6 +168,7 @@ def _row(result: MetricResult) -> tuple[str, ...]:
 async def _backtest(
     session: Session,
     measurer: MetricsCollector,
+    journal: OptionalJournal,
     windows: int,
     days: float,
     output: Format,
@@ -178,13 +183,13 @@ async def _backtest(
         session, measurer, windows=windows, days=days, save=save, on_window=on_window
     )
     if output == "table":
-        _print_history(history, session, save=save)
+        _print_history(history, session, save=save and not journal.error)
     else:
         sys.stdout.write(tabular.document(history, output))
     if history.rate is None or history.errors:
         return exit_codes.INCOMPLETE
     is_too_noisy = history.rate > MAX_FALSE_ALARM_RATE
-    return exit_codes.FINDINGS if is_too_noisy else exit_codes.DONE
+    return journal.exit_code(exit_codes.FINDINGS if is_too_noisy else exit_codes.DONE)
 
 
 def _print_history(history: BacktestResult, session: Session, *, save: bool) -> None:

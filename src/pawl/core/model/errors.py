@@ -32,6 +32,11 @@ PASSWORD = re.compile(r"(?<=://)[^\s`/?#]*:[^\s`]*(?=@)|(?<=password=)[^&\s`]+")
 """Matches the credentials in a URL: "user:password", or the value of a password parameter."""
 NEXT_ACTION = "\nNext: "
 """The prefix of the last line of an error message. That line gives the operator's next action."""
+JOURNAL_FAILURE_ADVICE = (
+    "The cluster is not affected: a run reads its state from the cluster, and without a journal it "
+    "only restarts the components that it had stopped. Fix the journal, then resume any "
+    "interrupted run with: pawl run"
+)
 
 
 class PawlError(Exception):
@@ -120,6 +125,11 @@ class Fenced(PawlError):
 
 class JournalLost(PawlError):
     """The journal cannot be read or written. The run restarts any stopped components and ends."""
+
+    @property
+    def cause(self) -> str:
+        """Return the message without the advice about runs."""
+        return str(self).removesuffix(JOURNAL_FAILURE_ADVICE).strip()
 
 
 class Unreachable(PawlError):

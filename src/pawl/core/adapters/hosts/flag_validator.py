@@ -131,6 +131,8 @@ class BinaryFlagValidator:
             return await self._validate(binary, probe_input_for(reading, component))
         except Unreachable as error:
             raise Unreachable(f"with the flags of {reading.use.host}: {error}") from error
+        except OSError as error:
+            raise Unreachable(f"cannot write temporary files: {error.strerror}") from error
 
     async def _validate(self, binary: Path, probe_input: ProbeInput) -> tuple[str, ...]:
         async with self._slots:

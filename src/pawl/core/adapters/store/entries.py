@@ -8,16 +8,10 @@ from typing import get_args
 
 import msgspec
 
-from pawl.core.model.errors import JournalLost, PawlError, Refused
+from pawl.core.model.errors import JOURNAL_FAILURE_ADVICE, JournalLost, PawlError, Refused
 from pawl.core.model.events import AnyEvent, Detail, Event
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.plan import ForeignPlan, Plan, decode
-
-JOURNAL_FAILURE_ADVICE = (
-    "The cluster is not affected: a run reads its state from the cluster, and without a journal it "
-    "only restarts the components that it had stopped. Fix the journal, then resume any "
-    "interrupted run with: pawl run"
-)
 
 _EVENTS: msgspec.json.Decoder[AnyEvent] = msgspec.json.Decoder(AnyEvent)
 _STATE_TAGS = {k.__struct_config__.tag for k in get_args(AnyEvent) if not issubclass(k, Detail)}

@@ -12,8 +12,11 @@ features of SQLite 3.40 and earlier are used, because stable server distribution
 
 from __future__ import annotations
 
+import errno
 import os
+import shlex
 import sqlite3
+import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -22,8 +25,8 @@ from pathlib import Path
 import msgspec
 
 from pawl.core.adapters.store import entries
-from pawl.core.adapters.store.entries import JOURNAL_FAILURE_ADVICE, validate_digest
-from pawl.core.model.errors import JournalLost, PawlError
+from pawl.core.adapters.store.entries import validate_digest
+from pawl.core.model.errors import JOURNAL_FAILURE_ADVICE, JournalLost
 from pawl.core.model.events import AnyEvent, E, of_type
 from pawl.core.model.plan import Plan, stored_form
 from pawl.core.model.redaction import redact_messages
@@ -33,6 +36,9 @@ SCHEMA_VERSION = 1
 BUSY_SECONDS = 60.0
 """Seconds for which a write waits for another process's transaction. Transactions normally take
 milliseconds, but flushing to a stalled disk can take much longer."""
+_TEST_WRITE_BYTES = 1 << 18
+_CORRUPTION = ("malformed", "not a database", "could not decode", "no such table", "no such column")
+_StorageError = sqlite3.Error | OSError | UnicodeDecodeError
 
 _TABLES = """
 CREATE TABLE IF NOT EXISTS events (
@@ -112,7 +118,7 @@ class SqliteJournal:
         try:  # Avoid the `_translate_errors` context manager, which costs as much as the query.
             self._check_same_file(allow_missing=True)
             return int(self._db.execute(_REVISION_QUERY).fetchone()[0])
-        except (sqlite3.Error, OSError) as error:
+        except (sqlite3.Error, OSError, UnicodeDecodeError) as error:
             raise self._journal_error("read", error) from error
 
     def first_and_last(self, run: str, last: int) -> tuple[AnyEvent, ...]:
@@ -179,12 +185,12 @@ class SqliteJournal:
         """Convert SQLite and file system errors to `JournalLost`."""
         try:
             yield
-        except (sqlite3.Error, OSError) as error:
+        except (sqlite3.Error, OSError, UnicodeDecodeError) as error:
             raise self._journal_error(verb, error) from error
 
-    def _journal_error(self, verb: str, error: sqlite3.Error | OSError) -> JournalLost:
+    def _journal_error(self, verb: str, error: _StorageError) -> JournalLost:
         return JournalLost(
-            f"the journal {self.path} cannot be {verb}: {_explain_error(error)} "
+            f"the journal {self.path} cannot be {verb}: {_explain_error(error, self.path)} "
             f"{JOURNAL_FAILURE_ADVICE}"
         )
 
@@ -193,7 +199,7 @@ def _open_database(path: Path) -> sqlite3.Connection:
     """Open the database (file mode 0600, directory mode 0700), and create its tables if necessary.
 
     Raises:
-        PawlError: The file has a newer schema version.
+        JournalLost: The file has a newer schema version.
         sqlite3.Error: SQLite cannot open or initialize the database.
         OSError: The file or its directory cannot be created.
     """
@@ -209,7 +215,7 @@ def _open_database(path: Path) -> sqlite3.Connection:
     db.execute("PRAGMA synchronous=FULL")
     (stored_version,) = db.execute("PRAGMA user_version").fetchone()
     if stored_version > SCHEMA_VERSION:
-        raise PawlError(
+        raise JournalLost(
             f"the journal {path} was written by a newer version of pawl (format {stored_version}; "
             f"this version reads format {SCHEMA_VERSION}). Use the newer version, or move the "
             "file away."
@@ -245,12 +251,13 @@ def _append_only_triggers(table: str) -> str:
     )
 
 
-def _explain_error(error: sqlite3.Error | OSError) -> str:
-    """Return the likely cause of a SQLite or file system error and how to fix it."""
-    text = str(error).lower()
-    if "malformed" in text or "not a database" in text:
-        return "it is corrupt. Move it away and run again."
-    if "full" in text or "no space" in text:
+def _explain_error(error: _StorageError, path: Path) -> str:
+    """Return the cause of a SQLite or file system error and how to fix it."""
+    text = str(error.strerror if isinstance(error, OSError) else error).lower()
+    if isinstance(error, UnicodeError) or any(symptom in text for symptom in _CORRUPTION):
+        command = shlex.join(["mv", str(path), f"{path}.corrupt"])
+        return f"it is corrupt. Move it away with `{command}`, and run again."
+    if "full" in text or _is_disk_full(path.parent):
         return "the disk is full. Free some space and run again."
     if "i/o error" in text:
         return (
@@ -262,3 +269,17 @@ def _explain_error(error: sqlite3.Error | OSError) -> str:
     if "locked" in text or "busy" in text:
         return f"another process has held its lock for {BUSY_SECONDS:.0f} s. Check for a hung pawl."
     return f"{error}."
+
+
+def _is_disk_full(directory: Path) -> bool:
+    """Return whether a test write fails for lack of blocks, inodes or quota.
+
+    SQLite reports an I/O error instead if it cannot create or extend its -shm file.
+    """
+    existing = next(each for each in (directory, *directory.parents) if os.path.exists(each))
+    try:
+        with tempfile.TemporaryFile(dir=existing) as file:
+            file.write(bytes(_TEST_WRITE_BYTES))
+    except OSError as error:
+        return error.errno in (errno.ENOSPC, errno.EDQUOT)
+    return False
