@@ -151,9 +151,14 @@ SHARDS = {
         newest=False,
     ),
     "rescue": Tier(
-        "Rollbacks that repair crashing API servers and controller managers, a broken webhook, "
-        "and four incidents that are resolved with pawl's first advice",
-        exclusive_labs=_labs("rescue", "incidents"),
+        "Rollbacks that repair crashing API servers and controller managers, and a broken webhook",
+        exclusive_labs=_labs("rescue"),
+        artifacts="cluster",
+        newest=False,
+    ),
+    "incidents": Tier(
+        "Four incidents on a hand-edited kubeadm cluster, resolved with pawl's first advice",
+        exclusive_labs=_labs("incidents"),
         artifacts="cluster",
         newest=False,
     ),

@@ -15,7 +15,7 @@ from pawl.app.snapshots.attempt import Attempt
 from pawl.app.snapshots.etcd_restore import note_restored_version
 from pawl.app.wiring import open_session
 from pawl.core.engine.upgrade_records import note_served
-from pawl.core.model.errors import Refused, StepFailed
+from pawl.core.model.errors import Refused
 from pawl.core.model.events import BackupRecord
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
@@ -24,7 +24,6 @@ from pawl.core.planning.rollback.restore import Restore
 from pawl.core.rules.rollback_history import highest_served
 from pawl.core.rules.rollback_limits import downgrade_blocker
 from pawl.simulator.cluster import SimCluster
-from pawl.simulator.hosts import SimHosts
 from support.sim.drill import API, NEW, OLD, Drill
 from support.sim.harness import virtual
 
@@ -97,14 +96,10 @@ async def test_second_step_back_is_refused_while_the_api_is_down(
 
 
 @virtual
-async def test_no_binary_changes_unless_a_host_has_the_note(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async def fail(*_: object) -> None:
-        raise StepFailed("read-only file system")
-
+async def test_no_binary_changes_unless_a_host_has_the_note() -> None:
     drill = single_node()
-    monkeypatch.setattr(SimHosts, "write_note", fail)
+    for host in drill.world.hosts.values():
+        host.is_state_read_only = True
     assert await waived(drill, f"rollback --to {OLD} --yes")
     assert "No host can record that the cluster has run 1.34" in drill.out
     assert not [change for change in drill.world.changes if change.verb == "stop"]

@@ -54,8 +54,9 @@ async def test_flapping_api_server_is_reported_and_blocks_an_upgrade_until_it_is
     unit = drill.world.hosts["cp-2"].units[API]
     unit.restarts, unit.since = 3, drill.world.now
     await drill.pawl("status")
-    assert "API server cp-2: has crashed recently (3 restarts)" in drill.out
+    cause = f"{API} 1.33.4 has crashed recently on cp-2"
+    assert cause in drill.out
     assert await drill.pawl(f"plan --to {NEW}") == 2
-    assert "has crashed recently (3 restarts)" in drill.out
+    assert cause in drill.out
     await drill.wait(300)
     assert await drill.pawl(f"plan --to {NEW}") == 0

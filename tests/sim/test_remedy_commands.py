@@ -43,39 +43,33 @@ async def stage(kubernetes: str = OLD, **shape: Any) -> Drill:
     return await small_drill(kubernetes, **({"workers": 1} | shape))
 
 
-async def interrupted(
-    when: str, verb: str, target: str, to: str = PATCH, skipped: int = 0
-) -> Drill:
-    """Kill an upgrade at an operation, and wait for its Lease to expire. The first `skipped`
-    occurrences of the operation pass."""
-    passes = iter(range(skipped))
+async def interrupted(verb: str, target: str, goal: str = f"--to {PATCH} --etcd keep") -> Drill:
+    """Kill an upgrade after an operation, and wait for its Lease to expire."""
 
-    def kill(world: World) -> None:
-        if next(passes, None) is None:
-            raise Crash
-        world.on(when, verb, target, kill)
+    def kill(_: World) -> None:
+        raise Crash
 
     d = await stage()
-    d.world.on(when, verb, target, kill)
+    d.world.on("after", verb, target, kill)
     with pytest.raises(Crash):
-        await d.pawl(f"upgrade --to {to} --etcd keep --yes")
+        await d.pawl(f"upgrade {goal} --yes")
     await d.wait(20)
     return d
 
 
 async def stopped_api_server() -> State:
-    return await interrupted("after", "stop", f"cp-1/{API}"), PLAN_ETCD
+    return await interrupted("stop", f"cp-1/{API}"), PLAN_ETCD
 
 
 async def drained_api_server() -> State:
     """Without the staged release, nothing on the host shows that pawl drained the server."""
-    d = await interrupted("after", "drain", "cp-1")
+    d = await interrupted("drain", "cp-1")
     del d.world.hosts["cp-1"].staged[API][PATCH]
     return d, PLAN_PATCH
 
 
-async def interrupted_finalization() -> State:
-    return await interrupted("before", "start", f"cp-1/{API}", NEW, skipped=1), PLAN
+async def stopped_etcd_member() -> State:
+    return await interrupted("stop", "cp-2/etcd", f"--etcd {NEW_ETCD}"), PLAN
 
 
 async def too_old_kubelet() -> State:
@@ -294,8 +288,8 @@ CASES = [
     Case(Code.COMPONENT_INTERRUPTED, "runs abort", stopped_api_server),
     Case(Code.TOO_FEW_API_SERVERS, "run", drained_api_server, runs(PATCH)),
     Case(Code.TOO_FEW_API_SERVERS, "runs abort", drained_api_server),
-    Case(Code.UNSAFE_STEP, "run", interrupted_finalization, runs(NEW)),
-    Case(Code.UNSAFE_STEP, "runs abort", interrupted_finalization),
+    Case(Code.UNSAFE_STEP, "run", stopped_etcd_member, runs_etcd(NEW_ETCD)),
+    Case(Code.UNSAFE_STEP, "runs abort", stopped_etcd_member),
     Case(Code.UNSAFE_STEP, "status", too_old_kubelet, shows("1.30.5")),
     Case(Code.WORKER_SKIPPED, "status", unreachable_worker, shows("worker-2: could not be read")),
     Case(Code.LOCAL_DATA, "check waive", local_volume),

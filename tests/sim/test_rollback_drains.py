@@ -55,7 +55,11 @@ async def test_workload_that_already_lacks_a_pod_keeps_its_last_one(kind: str) -
     await drill.wait(60)
     drill.rejects_pods, api.replicas = lambda: "1.33" not in drill.serves(), 2
     assert await drill.pawl(f"rollback --to {OLD} --yes") != 0
-    assert "only 1 of its 2 pods were created" in drill.out
+    # The old controller manager would restart a StatefulSet, which is found before the drain.
+    cause = (
+        "a new pod is rejected" if kind == "StatefulSet" else "only 1 of its 2 pods were created"
+    )
+    assert cause in drill.out
     assert pods.serving(api) == 1
 
 

@@ -196,7 +196,7 @@ def test_deleted_binaries_are_staged_again(effect: str, replanned: bool) -> None
 
     @virtual
     async def scenario() -> None:
-        cluster = SimCluster(policy=FAST_POLICY)
+        cluster = SimCluster(policy=FAST_POLICY, elections=None)
         plan = build_plan(cluster, ETCD)
         target = "etcd-2/etcd" if effect == "stop" else "etcd-2"
         with pytest.raises(Crash):

@@ -101,6 +101,8 @@ class SimHosts(SimPort):
 
     async def write_note(self, host: str, name: NoteName, text: str, epoch: int) -> None:
         world, found = await self.guarded(host, epoch)
+        if found.is_state_read_only:
+            raise StepFailed(f"{host}: cannot write the note {name}: Read-only file system")
         found.notes.setdefault(world.epoch_file, {})[name] = text
 
     async def record_drain_state(

@@ -121,6 +121,7 @@ class SimHost:
     """The image ID in the mirror pod of a group's API server; "" if it has no mirror pod."""
     data_identity: str = "12.1700000000"
     disk_free: int = 50_000_000_000
+    is_state_read_only: bool = False
     booted: float = 0.0
     stopped: dict[str, Stopped] = field(default_factory=dict)
     """The temporarily stopped components. An entry is removed when its component starts."""

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from pawl.core.model.actions.action import Action, ComponentAction
-from pawl.core.model.actions.groups import ReplaceMachine
+from pawl.core.model.actions.action import Action
 from pawl.core.model.facts.workloads import ForcedRestart
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import counted
@@ -15,13 +14,7 @@ from pawl.core.model.version_table import REVISION_FORMAT_CHANGED
 
 def restarts_workloads(action: Action) -> bool:
     """Return whether an action starts a controller manager that rejects newer revisions."""
-    match action:
-        case ComponentAction(component="kube-controller-manager"):
-            source, target = minor_of(action.source), minor_of(action.target)
-        case ReplaceMachine(role="control-plane"):
-            source, target = minor_of(action.source), minor_of(action.target)
-        case _:
-            return False
+    source, target = minor_of(action.source), minor_of(action.controller_manager_version)
     return bool(source and target and target < REVISION_FORMAT_CHANGED <= source)
 
 

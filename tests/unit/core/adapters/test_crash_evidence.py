@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
@@ -49,6 +50,16 @@ class LocalShell:
 
     async def query_timed(self, *arguments: Any, **options: Any) -> Any:
         return await self.query(*arguments, **options), 0.0, 0.0
+
+
+class LaterPolicy(LocalShell):
+    """Reports that the audit policy was changed an hour later, because a ctime cannot be set."""
+
+    async def query(self, *arguments: Any, **options: Any) -> Any:
+        result = await super().query(*arguments, **options)
+        line = r"(?m)^\d+(?=\t.*/policy\.yaml$)"
+        result.out = re.sub(line, lambda seconds: str(int(seconds[0]) + 3600), result.out)
+        return result
 
 
 class LostConnection:
@@ -97,11 +108,8 @@ async def test_missing_file_is_the_cause_even_if_the_log_cannot_be_read(root: Pa
     assert (cause.version, cause.path) == ("is-not", f"{root}/policy.yaml")
 
 
-async def test_changed_file_that_the_error_names_is_the_cause(
-    root: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(crash_evidence, "SAME_CHANGE_SECONDS", -1.0)  # A ctime cannot be set.
-    cause = await first_cause(root)
+async def test_changed_file_that_the_error_names_is_the_cause(root: Path) -> None:
+    cause = await first_cause(root, LaterPolicy())
     assert (cause.version, cause.path) == ("is-not", f"{root}/policy.yaml")
     assert "revert the change" in cause.remedy
 

@@ -136,9 +136,9 @@ def test_staging_estimate_counts_the_packages_that_a_host_lacks() -> None:
         for name, size in (("kube-proxy", rate), ("kubelet", 20 * rate))
     )
     draft = Draft(state, Target(), config(state), {}, binaries=binaries)
-    for _ in range(2):
+    for _ in range(2):  # A release is staged once.
         draft.stage("nodes", "worker-1", "kubelet", Version.parse("1.37.0"))
-    assert [s.seconds - StageBinaries.SECONDS for s in draft.steps] == [20, 0]
+    assert [s.seconds - StageBinaries.SECONDS for s in draft.steps] == [20]
 
 
 # -- this run --------------------------------------------------------------------------------------

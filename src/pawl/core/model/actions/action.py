@@ -137,6 +137,11 @@ class Action(
         """Return the releases that the step installs."""
         return ()
 
+    @property
+    def controller_manager_version(self) -> str:
+        """The version of the controller manager that the step starts, or "" if it starts none."""
+        return ""
+
     def leaves_balancer(self, state: ClusterState) -> bool:
         """Return whether the step takes an API server out of the load balancer."""
         return False
@@ -173,6 +178,10 @@ class ComponentAction(Action, frozen=True, kw_only=True):
     def emulate(self) -> str:
         """Return the minor version that the component should emulate, or "" for none."""
         return ""
+
+    @property
+    def controller_manager_version(self) -> str:
+        return self.target if self.component == "kube-controller-manager" else ""
 
     def runs(self, state: ClusterState) -> str | None:
         """Return the version that the component is running, or None if the component does not

@@ -110,6 +110,10 @@ class ReplaceMachine(GroupAction, frozen=True, kw_only=True, tag="replace-machin
     def affected_hosts(self) -> tuple[str, ...]:
         return tuple(dict.fromkeys(filter(None, (self.host, self.node, self.successor))))
 
+    @property
+    def controller_manager_version(self) -> str:
+        return self.target if self.role == "control-plane" else ""
+
     def on(self, state: ClusterState) -> str:
         return self.host
 
