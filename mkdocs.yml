@@ -92,6 +92,7 @@ nav:
       - reference/terraform.md
       - reference/commands.md
       - reference/configuration.md
+      - reference/input-files.md
       - reference/findings.md
       - reference/report.md
       - reference/kubeconfig.md

@@ -33,7 +33,8 @@ contains only the paths of secret files, which must be readable only by their ow
 bytes.
 
 Write durations with the units `ms`, `s`, `m`, `h` and `d`, such as `500ms`, `90s` or `1h30m`. A
-number without a unit means seconds.
+number without a unit means seconds. [Input files](input-files.md) describes quoting, empty sections
+and encodings.
 
 ```yaml
 cluster: shop

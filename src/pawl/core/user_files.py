@@ -29,10 +29,10 @@ def read_bytes(path: Path | str, limit: int = MAX_BYTES) -> bytes:
     """Return the content of a file or a pipe. Raise `OSError` if it has more than `limit` bytes."""
     with open(path, "rb") as stream:
         status = os.fstat(stream.fileno())
-        _check_size(status.st_size, limit, path)
+        check_size(status.st_size, limit, path)
         # A pipe or a device has no size, and may never end.
         data = stream.read(-1 if stat.S_ISREG(status.st_mode) else limit + 1)
-    _check_size(len(data), limit, path)
+    check_size(len(data), limit, path)
     return data
 
 
@@ -47,7 +47,7 @@ def read_if_possible(path: Path | str) -> bytes:
 def read_standard_input(limit: int = MAX_BYTES) -> bytes:
     """Return standard input. Raise `OSError` if it has more than `limit` bytes."""
     data = sys.stdin.buffer.read(limit + 1)
-    _check_size(len(data), limit, "standard input")
+    check_size(len(data), limit, "standard input")
     return data
 
 
@@ -74,7 +74,7 @@ def decode(data: bytes, path: Path | str, errors: Errors = "strict") -> str:
         line = error.object[: error.start].count(b"\n") + 1
         problem = f"line {line} is not {'UTF-16' if encoding == 'utf-16' else 'UTF-8'}"
     else:
-        if errors != "strict" or "\0" not in text:
+        if "\0" not in text[:2]:  # as in UTF-16 without a byte order mark, or an encrypted file
             return text
         problem = "it contains null bytes"
     encrypted = encryption_notice(data)
@@ -89,6 +89,7 @@ def encoding_of(data: bytes) -> str:
     return "utf-8-sig" if data.startswith(codecs.BOM_UTF8) else "utf-8"
 
 
-def _check_size(size: int, limit: int, path: Path | str) -> None:
+def check_size(size: int, limit: int, path: Path | str) -> None:
+    """Raise `OSError` if a file's size exceeds its limit."""
     if size > limit:
         raise OSError(errno.EFBIG, f"it is larger than the limit of {limit >> 20} MiB", str(path))

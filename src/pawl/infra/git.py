@@ -14,6 +14,7 @@ from pathlib import Path
 
 import msgspec
 
+from pawl.core import user_files
 from pawl.core.adapters.call_log import run_logged
 from pawl.core.model.environment import without_sudo_password
 from pawl.core.model.errors import PASSWORD, PawlError, Refused, Unreachable
@@ -42,10 +43,8 @@ class Git:
 
     def text(self, path: Path, commit: str = "HEAD") -> str | None:
         """Return the content of a file at a commit, or None if the file does not exist there."""
-        name = self._repo_path(path)
-        if not self._output("ls-tree", "--name-only", "--full-tree", commit, "--", name):
-            return None
-        return self._output("cat-file", "blob", f"{commit}:{name}")
+        data = self._content(path, commit)
+        return None if data is None else user_files.decode(data, path, "surrogateescape")
 
     def uncommitted(self, path: Path) -> tuple[str, ...]:
         """Return the files in this directory that differ from HEAD. A .gitignore does not count,
@@ -100,12 +99,22 @@ class Git:
         with tempfile.TemporaryDirectory() as directory:
             index = {"GIT_INDEX_FILE": f"{directory}/index"}
             self._output("read-tree", "HEAD", env=index)
-            blob = self._output("hash-object", "-w", "--stdin", stdin=text).strip()
+            encoding = user_files.encoding_of(self._content(path, "HEAD") or b"")
+            data = text.encode(encoding, "surrogateescape")
+            blob = self._output("hash-object", "-w", "--stdin", stdin=data).strip()
             self._output("update-index", "--add", "--cacheinfo", f"100644,{blob},{name}", env=index)
             tree = self._output("write-tree", env=index).strip()
-        commit = self._output("commit-tree", tree, "-p", "HEAD", stdin=message).strip()
+        commit = self._output("commit-tree", tree, "-p", "HEAD", stdin=message.encode()).strip()
         self._output("update-ref", ref, commit, "0" * len(commit))
         return self._commits("-1", ref)[0]
+
+    def _content(self, path: Path, commit: str) -> bytes | None:
+        name = self._repo_path(path)
+        if not self._output("ls-tree", "--name-only", "--full-tree", commit, "--", name):
+            return None
+        size = int(self._output("cat-file", "-s", f"{commit}:{name}"))
+        user_files.check_size(size, user_files.MAX_BYTES, path)
+        return self._raw_output("cat-file", "blob", f"{commit}:{name}")
 
     def _ref(self, branch: str) -> str | None:
         """Return the ref of a branch, preferring origin over the local branch, or None."""
@@ -131,21 +140,26 @@ class Git:
         found = (line.split("\0") for line in lines if line)
         return tuple(Commit(id=i, subject=subject) for i, subject in found)
 
-    def _output(self, *args: str, stdin: str = "", env: Mapping[str, str] | None = None) -> str:
+    def _output(self, *args: str, stdin: bytes = b"", env: Mapping[str, str] | None = None) -> str:
+        return self._raw_output(*args, stdin=stdin, env=env).decode(errors="replace")
+
+    def _raw_output(
+        self, *args: str, stdin: bytes = b"", env: Mapping[str, str] | None = None
+    ) -> bytes:
         result = self._run(*args, stdin=stdin, env=env)
         if result.returncode:
             stderr = result.stderr.decode(errors="replace").strip()
             raise PawlError(f"git {args[0]}: {PASSWORD.sub('…', stderr)[-400:]}")
-        return result.stdout.decode(errors="replace")
+        return result.stdout
 
     def _run(
-        self, *args: str, stdin: str = "", env: Mapping[str, str] | None = None
+        self, *args: str, stdin: bytes = b"", env: Mapping[str, str] | None = None
     ) -> subprocess.CompletedProcess[bytes]:
         try:
             return run_logged(
                 ["git", "-C", str(self._directory), *args],
                 env={**without_sudo_password(os.environ), **_ALWAYS, **(env or {})},
-                input=stdin.encode(),
+                input=stdin,
                 capture_output=True,
                 check=False,
             )

@@ -108,7 +108,7 @@ def test_version_goes_to_the_file_that_takes_precedence(tmp_path: Path) -> None:
     assert json.loads(automatic.read_text()) == {"v": "1.31.4", "size": 5}
     assert automatic.stat().st_mode & 0o777 == 0o640
     (tmp_path / "b.auto.tfvars").write_text("v = <<E\n1\nE\n")
-    with pytest.raises(StepFailed, match="tfvars: v is not set to a quoted string"):
+    with pytest.raises(StepFailed, match="tfvars: line 1: v is not set to a quoted string"):
         module.store_version(group, "1.31.4")
 
 

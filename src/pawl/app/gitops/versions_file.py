@@ -1,12 +1,10 @@
 """Read and write the versions file, which declares the versions an environment should run.
 
-The file is JSON, or a Terraform file that assigns each version as a string literal on its own line.
+The file is JSON, or a Terraform file that assigns each version as a quoted string.
 """
 
 from __future__ import annotations
 
-import json
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -17,6 +15,7 @@ from pawl.core.model.errors import ConfigError
 from pawl.core.model.plan import KEEP
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.infra.git import Git
+from pawl.infra.terraform import hcl, variables
 
 DesiredVersions = dict[str, str]
 """Exact release by product, such as {"etcd": "3.6.14", "kubernetes": "1.37.0"}. The value for etcd
@@ -28,11 +27,7 @@ PRODUCTS = {
     "kubernetes_version": "kubernetes",
 }
 """The product that each variable name refers to."""
-_TERRAFORM_SUFFIXES = (".tf", ".tfvars")
-_ASSIGNMENT = re.compile(
-    r'^[ \t]*/\*(?s:.*?)\*/|^(?P<start>[ \t]*(?P<name>\w+)[ \t]*=[ \t]*")(?P<value>[^"\n$]*)"', re.M
-)
-"""Matches a literal assignment, or a block comment so that its contents are skipped."""
+_HCL_SUFFIXES = (".tf", ".tfvars", ".tofu")
 
 
 def parse(text: str, source: str) -> DesiredVersions:
@@ -83,13 +78,12 @@ def with_versions(text: str, versions: DesiredVersions, source: str) -> str:
         if PRODUCTS[name] in versions
     }
     added = {p: v for p, v in versions.items() if p not in map(PRODUCTS.get, existing)}
-    if not source.endswith(_TERRAFORM_SUFFIXES):
-        return json.dumps({**_parse_object(text, source), **updates, **added}, indent=2) + "\n"
+    if not source.endswith(_HCL_SUFFIXES):
+        return variables.with_json_values(text, updates | added)
     if added:
         raise ConfigError(source, [f"{p}_version: is missing; add it first" for p in added])
-    return _ASSIGNMENT.sub(
-        lambda m: f'{m["start"]}{updates[m["name"]]}"' if m["name"] in updates else m[0], text
-    )
+    changed = [found for found in _hcl_versions(text) if found.name in updates]
+    return hcl.with_strings(text, {found: updates[found.name] for found in changed})
 
 
 def require_group_versions(
@@ -111,18 +105,59 @@ def format_versions(versions: Mapping[str, str]) -> str:
 
 def _assignments(text: str, source: str) -> list[tuple[str, Any]]:
     """Return the name and value of each version variable in the file."""
-    if source.endswith(_TERRAFORM_SUFFIXES):
-        pairs = [(m["name"], m["value"]) for m in _ASSIGNMENT.finditer(text)]
-    else:
-        pairs = list(_parse_object(text, source).items())
-    return [(name, value) for name, value in pairs if name in PRODUCTS]
-
-
-def _parse_object(text: str, source: str) -> dict[str, Any]:
     try:
-        values = json.loads(text)
-    except (ValueError, RecursionError) as error:
-        raise ConfigError(source, [f"is not valid JSON: {error}"]) from error
-    if not isinstance(values, dict):
-        raise ConfigError(source, ['must contain a JSON object, such as {"etcd": "3.6.14"}'])
-    return values
+        if source.endswith(_HCL_SUFFIXES):
+            return [(found.name, found.value) for found in _hcl_versions(text)]
+        return _json_versions(text)
+    except ValueError as error:
+        raise ConfigError(source, [str(error)]) from error
+
+
+def _json_versions(text: str) -> list[tuple[str, Any]]:
+    versions = []
+    for name, value in variables.json_values(text).items():
+        is_version = _has_suffix(name) or not isinstance(value, dict | list)
+        if name.lower() in PRODUCTS and is_version and value is not None:
+            if name not in PRODUCTS:
+                raise ValueError(f"{name}: is not in lowercase; did you mean `{name.lower()}`?")
+            versions.append((name, value))
+    return versions
+
+
+def _hcl_versions(text: str) -> list[hcl.Assignment]:
+    """Return the version variables that are set to a quoted string.
+
+    Raises:
+        ValueError: The syntax is invalid, or the file sets a version only in a way that pawl cannot
+            evaluate. Ignoring that version would skip its upgrade.
+    """
+    # The `terraform` block has the version of the provider that is named "kubernetes".
+    named = [
+        found
+        for found in hcl.assignments(text)
+        if found.name.lower() in PRODUCTS and found.block != "terraform"
+    ]
+    readable = [a for a in named if a.name in PRODUCTS and a.value is not None and not a.is_in_map]
+    products = {PRODUCTS[found.name] for found in readable}
+    for found in named:
+        if PRODUCTS[found.name.lower()] not in products and (fix := _unreadable_version_fix(found)):
+            raise ValueError(f"line {found.line}: pawl cannot evaluate {found.name}; {fix}")
+    return readable
+
+
+def _unreadable_version_fix(found: hcl.Assignment) -> str | None:
+    """Return how to make a version readable, or None if the assignment is not a version."""
+    if found.expression == "null":
+        return None
+    if found.is_in_map:
+        return "move it out of the map" if _has_suffix(found.name) else None
+    if found.value is not None:
+        return f"did you mean `{found.name.lower()}`?"
+    if _has_suffix(found.name) or found.expression[0].isdigit():
+        return "set it to a quoted version"
+    return None
+
+
+def _has_suffix(name: str) -> bool:
+    """Return whether a variable must be a version. `etcd` could also be a map of settings."""
+    return name.lower().endswith("_version")

@@ -1,35 +1,64 @@
 """Look up file owners in CODEOWNERS. As on GitHub and GitLab, the last matching pattern wins.
 
 Unlike in .gitignore, `docs/*` matches only the files directly in docs, not those in subdirectories.
+GitLab adds sections, each of which contributes owners, and exclusions such as `!/docs/`.
+
+The `codeowners` package does not fit: it reads a section with default owners as a path pattern.
 """
 
 from __future__ import annotations
 
 import re
 from dataclasses import dataclass
+from itertools import takewhile
+from typing import NamedTuple
+
+_SECTION = re.compile(r"\^?\[(?P<name>[^\]]+)\](?:\[\d+\])?(?P<owners>\s.*)?")
+"""Matches a header such as `^[Shop][2] @team`, which is optional and needs two approvals."""
+_WORD = re.compile(r"(?:\\.|\S)+")
+
+
+class Rule(NamedTuple):
+    pattern: re.Pattern[str]
+    owners: tuple[str, ...]
+    is_exclusion: bool
 
 
 @dataclass(frozen=True)
 class Owners:
-    rules: tuple[tuple[re.Pattern[str], str], ...] = ()
+    sections: tuple[tuple[Rule, ...], ...] = ()
 
     def of(self, path: str) -> str:
         """Return the owners of a path relative to the repository root, or "" if it has none."""
-        for pattern, owners in reversed(self.rules):
-            if pattern.search(path):
-                return owners
-        return ""
+        owners: list[str] = []
+        for rules in self.sections:
+            matching = [rule for rule in rules if rule.pattern.search(path)]
+            if matching and not any(rule.is_exclusion for rule in matching):
+                owners += matching[-1].owners
+        return " ".join(dict.fromkeys(owners))
 
 
 def parse(text: str) -> Owners:
-    rules = []
-    for raw in text.splitlines():
-        line = raw.split(" #")[0].strip()
-        if not line or line.startswith(("#", "[")):
-            continue
-        pattern, *owners = line.split()
-        rules.append((_regex(pattern), " ".join(owners)))
-    return Owners(tuple(rules))
+    sections: dict[str, list[Rule]] = {}
+    section, default_owners = "", list[str]()
+    for line in map(str.strip, text.splitlines()):
+        if header := _SECTION.fullmatch(line):
+            section, default_owners = header["name"].lower(), _words(header["owners"] or "")
+        elif words := _words(line):
+            pattern, *owners = words
+            rule = Rule(
+                _regex(pattern.removeprefix("!")),
+                tuple(owners or default_owners),
+                is_exclusion=pattern.startswith("!"),
+            )
+            sections.setdefault(section, []).append(rule)
+    return Owners(tuple(map(tuple, sections.values())))
+
+
+def _words(line: str) -> list[str]:
+    """Return the words before a comment. A backslash escapes a space or a `#`."""
+    words = takewhile(lambda word: not word.startswith("#"), _WORD.findall(line))
+    return [word.replace("\\ ", " ").replace("\\#", "#") for word in words]
 
 
 def _regex(pattern: str) -> re.Pattern[str]:

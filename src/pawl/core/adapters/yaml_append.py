@@ -31,7 +31,8 @@ def append_entry(
     data = user_files.read_bytes(path) if exists else b""
     original = user_files.decode(data, path)
     text = original.replace("\r\n", "\n")
-    block = dump([dict(entry)], allow_unicode=True, width=1000)
+    # Unicode has more line breaks than "\n", which must be escaped.
+    block = dump([dict(entry)], allow_unicode="".join(entry.values()).isprintable(), width=1000)
     before = _parse(text) or {}
     extended = re.sub(rf"(?m)^{key}: *(\[ *\]|null\b|~)", f"{key}:", text).rstrip("\n")
     extended += "\n" if extended else ""

@@ -133,13 +133,25 @@ class _Loader(_BaseLoader):
         return mapping
 
 
+class LinedMapping(dict[Any, Any]):
+    """A mapping in one of Ansible's files. `lines` has the line number of each key."""
+
+    lines: dict[Any, int]
+
+
 class _AnsibleLoader(_BaseLoader):
+    def construct_lined_mapping(self, node: Any) -> LinedMapping:
+        mapping = LinedMapping(self.construct_mapping(node))
+        mapping.lines = {self.construct_object(k): k.start_mark.line + 1 for k, _ in node.value}
+        return mapping
+
     def construct_tagged(self, tag: str, node: Any) -> str:
         if tag.startswith("vault"):
             return VAULTED
         return node.value if isinstance(node.value, str) else ""
 
 
+_AnsibleLoader.add_constructor("tag:yaml.org,2002:map", _AnsibleLoader.construct_lined_mapping)
 _AnsibleLoader.add_multi_constructor("!", _AnsibleLoader.construct_tagged)
 
 

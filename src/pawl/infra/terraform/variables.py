@@ -4,18 +4,14 @@ from __future__ import annotations
 
 import json
 import re
+from collections import Counter
+from collections.abc import Mapping
 from typing import Any
 
-from pawl.core.model.json_input import decode_json
 from pawl.core.model.settings.add_ons import VERSION
+from pawl.infra.terraform import hcl
 
 _VERSIONED = re.compile(r"((?:[\w./-]+[:/=_-])??v?)(\d+\.\d+\.\d+)([-+_][\w.*+-]{1,30})?")
-_TOKEN = re.compile(
-    r'(?:#|//)[^\n]*|/\*.*?\*/|<<-?(?P<tag>[\w-]+)\r?\n.*?^\s*(?P=tag)\s*$|"(?:\\.|[^"\\])*"'
-    r'|(?P<name>[\w-]+)[ \t]*=[ \t]*(?P<value>"(?:\\.|[^"\\])*"|null\b)?|[{}]',
-    re.DOTALL | re.MULTILINE,
-)
-"""Matches an HCL comment, heredoc, string, assignment or brace."""
 
 
 def split_version(value: object) -> tuple[str, str] | None:
@@ -25,32 +21,59 @@ def split_version(value: object) -> tuple[str, str] | None:
 
 
 def is_assigned(text: str, name: str, *, is_json: bool) -> bool:
-    """Return whether a variables file sets a variable. Raise `ValueError` for invalid JSON."""
-    return name in decode_json(text, dict[str, Any]) if is_json else bool(_assignment(text, name))
+    """Return whether a variables file sets a variable. Raise `ValueError` for invalid syntax."""
+    if name not in text:  # Terraform reports the syntax errors of unrelated files itself.
+        return False
+    return name in json_values(text) if is_json else bool(_assignment(text, name))
 
 
 def with_value(text: str, name: str, value: str, *, is_json: bool) -> str:
     """Return a variables file with one string changed or added.
 
     Raises:
-        ValueError: The JSON is invalid, or the variable is not set to a quoted string.
+        ValueError: The syntax is invalid, or the variable is not set to a quoted string.
     """
     if is_json:
-        values = decode_json(text, dict[str, Any])
-        if values.get(name) == value:
-            return text
-        return json.dumps(values | {name: value}, indent=2, ensure_ascii=False) + "\n"
-    if (match := _assignment(text, name)) is None:
-        return f"{text.rstrip()}\n{name} = {json.dumps(value)}\n".lstrip("\n")
-    if match["value"] is None:
-        raise ValueError(f"{name} is not set to a quoted string")
-    return text[: match.start("value")] + json.dumps(value) + text[match.end() :]
+        return with_json_values(text, {name: value})
+    if (found := _assignment(text, name)) is None:
+        end = _line_end(text)
+        return f"{text.rstrip()}{end}{name} = {json.dumps(value)}{end}".lstrip(end)
+    if found.value is None and found.expression != "null":
+        raise ValueError(f"line {found.line}: {name} is not set to a quoted string")
+    return text if found.value == value else hcl.with_strings(text, {found: value})
 
 
-def _assignment(text: str, name: str) -> re.Match[str] | None:
-    depth = 0
-    for token in _TOKEN.finditer(text):
-        depth += (token[0] == "{") - (token[0] == "}")
-        if not depth and token["name"] == name:
-            return token
+def json_values(text: str) -> dict[str, Any]:
+    """Return the variables of a JSON file. Raise `ValueError` if it is invalid or ambiguous."""
+    try:
+        values = json.loads(text)
+        pairs = json.loads(text, object_pairs_hook=list)
+    except (ValueError, RecursionError) as error:
+        raise ValueError(f"is not valid JSON: {error}") from error
+    if not isinstance(values, dict):
+        raise ValueError('must contain a JSON object, such as {"etcd": "3.6.14"}')
+    # Terraform uses the first of two values and Python the last. The key "//" is a comment.
+    for name, count in Counter(name for name, _ in pairs if name != "//").items():
+        if count > 1:
+            raise ValueError(f"sets {name!r} {count} times; keep one")
+    return values
+
+
+def with_json_values(text: str, updates: Mapping[str, str]) -> str:
+    """Return a JSON variables file with some variables changed or added."""
+    values = json_values(text)
+    if all(values.get(name) == value for name, value in updates.items()):
+        return text
+    written = json.dumps({**values, **updates}, indent=2, ensure_ascii=False) + "\n"
+    return written.replace("\n", _line_end(text))
+
+
+def _line_end(text: str) -> str:
+    return "\r\n" if "\r\n" in text else "\n"
+
+
+def _assignment(text: str, name: str) -> hcl.Assignment | None:
+    for found in hcl.assignments(text):
+        if found.name == name and not found.block and not found.is_in_map:
+            return found
     return None

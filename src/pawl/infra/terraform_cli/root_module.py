@@ -315,5 +315,5 @@ def _with_value(file: Path, text: str, name: str, value: str) -> str:
 def _editing(file: Path) -> Iterator[None]:
     try:
         yield
-    except (OSError, ValueError, msgspec.DecodeError) as error:
+    except (OSError, ValueError) as error:
         raise StepFailed(f"cannot set the version in {file}: {error}") from error

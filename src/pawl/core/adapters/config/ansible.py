@@ -2,13 +2,13 @@
 
 The formats and the variable precedence are those of
 https://docs.ansible.com/ansible/latest/inventory_guide/intro_inventory.html. Scripts, plugins and
-Jinja expressions are never run.
+Jinja expressions are never run. Content that Ansible rejects is an error.
 """
 
 from __future__ import annotations
 
 import re
-import shlex
+import tomllib
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -18,6 +18,7 @@ import msgspec
 
 from pawl.core import user_files
 from pawl.core.adapters import yaml_file
+from pawl.core.adapters.config import ansible_ini
 from pawl.core.formats.encrypted import encryption_notice
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.kubespray import API_SERVER_ARGS
@@ -34,14 +35,13 @@ _IGNORED = re.compile(
     r"|.*(~|\.(pyc|pyo|swp|bak|rpm|md|txt|rst|orig|cfg|retry|creds|gpg))"
 )
 """Entries of an inventory directory that Ansible's defaults or kubespray's ansible.cfg skip."""
-_SECTION = re.compile(r"\[([\w.-]+)(?::(children|vars|hosts))?\]")
-_YAML = re.compile(r"^[\w.-]+:\s*$", re.MULTILINE)
-"""Matches a group in a YAML inventory. Ansible also accepts such files without an extension."""
+_YAML = re.compile(r"""^(?:---|\{|["']?[\w.-]+["']?:(?:\s|$))""", re.MULTILINE)
+"""Matches a line that only a YAML inventory has. Such a file needs no extension."""
 _PORT = re.compile(r"(?:\[([0-9a-fA-F:]+)\]|((?:[^:\[\]]|\[[^\]]*\])+)):([0-9]+)")
 _RANGE = re.compile(r"\[(?:([0-9]*):([0-9]+)|([a-zA-Z]):([a-zA-Z]))(?::([1-9][0-9]*))?\]")
-_LITERAL = re.compile(r"""(?:"(.*)"|'(.*)'|([0-9]+))\s*(?:#.*)?""")
 _REFERENCE = re.compile(r"\{\{\s*(\w+)\s*\}\}")
 _EXPORT = "`ansible-inventory --list --yaml -i` exports a static inventory"
+_DYNAMIC = f"is a dynamic inventory, which pawl does not run; {_EXPORT}"
 
 Variables = dict[str, str]
 
@@ -96,6 +96,41 @@ def _variable_files(path: Path) -> Iterator[Path]:
                 yield from _variable_files(entry)
 
 
+def _read_mapping(path: Path, expected: str) -> Mapping[Any, Any]:
+    document = yaml_file.read_ansible(path)
+    if document and not isinstance(document, Mapping):
+        raise ConfigError(str(path), [f"line 1: expected YAML with {expected}"])
+    return as_mapping(document)
+
+
+def _entry_error(parent: Mapping[Any, Any], key: object, problem: str) -> ValueError:
+    """Return the error for a key of an inventory. The TOML parser gives no line numbers."""
+    line = f"line {parent.lines[key]}: " if isinstance(parent, yaml_file.LinedMapping) else ""
+    return ValueError(f"{line}`{key}` {problem}")
+
+
+def _section(parent: Mapping[Any, Any], key: object) -> Mapping[Any, Any]:
+    """Return the value of a key, which must be a mapping or empty."""
+    value = parent.get(key)
+    if value is not None and not isinstance(value, Mapping):
+        raise _entry_error(parent, key, "must be a mapping or empty")
+    return value or {}
+
+
+def _names(group: Mapping[Any, Any], key: str) -> Mapping[Any, Any]:
+    """Return the `hosts` or `children` of a group, which can also be a single name."""
+    return {group[key]: None} if isinstance(group.get(key), str) else _section(group, key)
+
+
+def _toml_groups(text: str) -> dict[str, Any]:
+    """Return a TOML inventory in the form of a YAML inventory, whose children are a mapping."""
+    groups = tomllib.loads(text)
+    for group in groups.values():
+        if isinstance(group, dict) and isinstance(group.get("children"), list):
+            group["children"] = dict.fromkeys(map(str, group["children"]))
+    return groups
+
+
 class _VariableDirectory:
     """Loads variables from a `group_vars` or `host_vars` directory."""
 
@@ -114,7 +149,7 @@ class _VariableDirectory:
                 if encryption_notice(user_files.read_bytes(file)):
                     encrypted.append(str(file))
                 else:
-                    variables |= _scalars(yaml_file.read_ansible(file))
+                    variables |= _scalars(_read_mapping(file, "`name: value` lines"))
             self._loaded[name] = variables, encrypted
         return self._loaded[name]
 
@@ -131,66 +166,79 @@ class _Inventory:
         self._parents: defaultdict[str, set[str]] = defaultdict(set)
         self._parents.update({child: {parent} for child, parent in parents.items()})
         self._variables: defaultdict[str, Variables] = defaultdict(dict)
+        self._declared = {"all", "ungrouped"}
         self._size = 0
 
     def load(self, path: Path) -> None:
-        """Add an INI or YAML inventory file."""
+        """Add an INI, YAML or TOML inventory file."""
         try:
             data = user_files.read_bytes(path)
+            if encrypted := encryption_notice(data):
+                raise ValueError(encrypted)
+            text = user_files.decode(data, path, "replace")
+            if text.startswith("#!"):
+                raise ValueError(_DYNAMIC)
+            if path.suffix == ".toml":
+                self._load_groups(_toml_groups(text))
+            elif path.suffix in _YAML_SUFFIXES or (not path.suffix and _YAML.search(text)):
+                groups = _read_mapping(path, "groups, such as `all:`")
+                if isinstance(groups.get("plugin"), str):
+                    raise ValueError(_DYNAMIC)
+                self._load_groups(groups)
+            else:
+                self._load_ini(text)
         except OSError as error:
             raise ConfigError(str(path), [f"cannot be read: {error.strerror}"]) from error
-        if encrypted := encryption_notice(data):
-            raise ConfigError(str(path), [encrypted])
-        text = data.decode("utf-8-sig", errors="replace")
-        dynamic = text.startswith("#!")
-        if not dynamic and (path.suffix in _YAML_SUFFIXES or _YAML.search(text)):
-            groups = as_mapping(yaml_file.read_ansible(path))
-            dynamic = isinstance(groups.get("plugin"), str)
-            self._load_yaml(groups)
-        elif not dynamic:
-            self._load_ini(path, text)
-        if dynamic:
-            problem = f"is a dynamic inventory, which pawl does not run; {_EXPORT}"
-            raise ConfigError(str(path), [problem])
+        except (ValueError, RecursionError) as error:
+            raise ConfigError(str(path), [str(error)]) from error
 
-    def _load_yaml(self, groups: Mapping[Any, Any]) -> None:
-        for key, value in groups.items():
+    def _load_groups(self, groups: Mapping[Any, Any]) -> None:
+        for key in groups:
             self._count()
-            name, group = str(key), as_mapping(value)
-            for pattern, variables in _names(group.get("hosts")).items():
-                self._add_hosts(name, str(pattern), _scalars(variables))
-            self._variables[name] |= _scalars(group.get("vars"))
-            children = _names(group.get("children"))
+            name, group = str(key), _section(groups, key)
+            self._declared.add(name)
+            hosts = _names(group, "hosts")
+            for pattern in hosts:
+                if not isinstance(pattern, str):
+                    raise _entry_error(hosts, pattern, "is not a host name; put it in quotes")
+                variables = _scalars(_section(hosts, pattern))
+                try:
+                    self._add_hosts(name, pattern, variables)
+                except ValueError as error:
+                    raise _entry_error(hosts, pattern, f"is invalid: {error}") from error
+            self._variables[name] |= _scalars(_section(group, "vars"))
+            children = _names(group, "children")
             for child in children:
                 self._parents[str(child)].add(name)
-            self._load_yaml(children)
+            self._load_groups(children)
 
-    def _load_ini(self, path: Path, text: str) -> None:
-        group, kind = "ungrouped", None
-        for number, line in enumerate(map(str.strip, text.splitlines()), start=1):
-            if not line or line[0] in "#;":
-                continue
-            if section := _SECTION.fullmatch(line.split("#")[0].strip()):
-                group, kind = section[1], section[2]
-            elif kind == "vars":
-                name, _, value = line.partition("=")
-                self._variables[group][name.strip()] = _unquoted(value.strip())
+    def _load_ini(self, text: str) -> None:
+        used: dict[str, int] = {}
+        for entry in ansible_ini.entries(text):
+            if entry.kind == "group":
+                self._declared.add(entry.group)
+            elif entry.kind == "vars":
+                used.setdefault(entry.group, entry.line)
+                self._variables[entry.group] |= _scalars(entry.variables)
+            elif entry.kind == "child":
+                used.setdefault(entry.name, entry.line)
+                self._parents[entry.name].add(entry.group)
             else:
                 try:
-                    name, *assignments = shlex.split(line, comments=True)
+                    self._add_hosts(entry.group, entry.name, _scalars(entry.variables))
                 except ValueError as error:
-                    raise ConfigError(str(path), [f"line {number}: {error}"]) from error
-                if kind == "children":
-                    self._parents[name].add(group)
-                else:
-                    pairs = (word.partition("=") for word in assignments)
-                    self._add_hosts(group, name, {k: _unquoted(v) for k, _, v in pairs})
+                    raise ValueError(f"line {entry.line}: {error}") from error
+        for group, line in used.items():
+            if group not in self._declared:
+                raise ValueError(f"line {line}: the group is not defined; add a line `[{group}]`")
 
     def _add_hosts(self, group: str, pattern: str, variables: Variables) -> None:
         initial = {}
         if found := _PORT.fullmatch(pattern):
             pattern, initial = found[1] or found[2], {"ansible_port": found[3]}
         for name in _expand(pattern):
+            if "[" in name or "]" in name:
+                raise ValueError("expected a host name, or a range such as node[1:3]")
             self._count()
             self._memberships[name].add(group)
             self.hosts.setdefault(name, dict(initial)).update(variables)
@@ -275,11 +323,6 @@ def _substitute(value: str, scope: Variables) -> str:
     return value
 
 
-def _unquoted(value: str) -> str:
-    found = _LITERAL.fullmatch(value)
-    return value if found is None else found[1] or found[2] or found[3] or ""
-
-
 def _scalars(variables: object) -> Variables:
     """Return the scalar variables, and Kubespray's API server flags as "name=value" words."""
     found = dict(as_mapping(variables))
@@ -291,12 +334,6 @@ def _scalars(variables: object) -> Variables:
         for name, value in found.items()
         if isinstance(value, str | int | float | None)
     }
-
-
-def _names(value: object) -> Mapping[Any, Any]:
-    """Return the `hosts` or `children` section of an Ansible inventory group as a mapping, even if
-    it was written as a single name."""
-    return {value: None} if isinstance(value, str) else as_mapping(value)
 
 
 def as_mapping(value: object) -> Mapping[Any, Any]:
