@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
+from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
 from pawl.core.model.errors import ArtifactError, StepFailed, Temporary
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, at_release
 from pawl.core.model.facts.certificates import YEAR
@@ -13,6 +14,7 @@ from pawl.core.model.facts.cluster import FileChecksums
 from pawl.core.model.facts.etcd_settings import EtcdSettings
 from pawl.core.model.facts.images import short_name, version_of
 from pawl.core.model.packages import Capability
+from pawl.core.model.plan import Plan, Step
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import KUBEADM_COREDNS
 from pawl.core.ports.hosts import (
@@ -213,7 +215,27 @@ class SimKubeadm(SimPort):
         super().__init__(process)
         self._hosts = hosts
 
-    async def upgrade(self, host: str, part: KubeadmPart, release: HostRelease, epoch: int) -> None:
+    async def preview(
+        self, plan: Plan, steps: Sequence[Step], hosts: Sequence[str]
+    ) -> list[ObjectUpdate]:
+        """Return the updates that a test has prepared. The simulator has no whole objects."""
+        planned = {step.id for step in steps}
+        return [u for u in self._process.world.object_updates if u.step in planned]
+
+    async def write(self, update: ObjectUpdate) -> None:
+        raise StepFailed("the simulator has no saved objects to write.")
+
+    async def differences(self, update: ObjectUpdate) -> list[UnannouncedChange]:
+        return [c for c in self._process.world.foreign_changes if c.subject in update.after]
+
+    async def upgrade(
+        self,
+        host: str,
+        part: KubeadmPart,
+        release: HostRelease,
+        epoch: int,
+        update: ObjectUpdate | None = None,
+    ) -> list[UnannouncedChange]:
         world, found = await self._hosts.guarded(host, epoch)
         if found.staged.get("kubelet", {}).get(release.version) != release.files:
             raise StepFailed(f"kubeadm {release.version} is not staged on {host}.")
@@ -230,6 +252,7 @@ class SimKubeadm(SimPort):
             world.configured.add(target)
             world.changed("kubeadm-upgrade", target)
         world.trigger("after", "kubeadm-upgrade", target)
+        return []
 
     async def restore_cri_socket(self, host: str, node: str, epoch: int) -> None:
         world, _ = await self._hosts.guarded(host, epoch)

@@ -21,6 +21,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import FileChecksums, Host, KubeadmState
@@ -170,6 +171,10 @@ class World:
     """The `apiServer.extraArgs` in kubeadm-config."""
     unpullable_images: frozenset[str] = frozenset()
     """Short names of images that the registry does not have."""
+    object_updates: tuple[ObjectUpdate, ...] = ()
+    """What kubeadm's dry runs show that the steps do to its objects."""
+    foreign_changes: tuple[UnannouncedChange, ...] = ()
+    """The changes that another program makes to those objects during a step."""
 
     def __post_init__(self) -> None:
         self.clock = VirtualClock(epoch=self.created_at)

@@ -35,6 +35,7 @@ EXCEPTIONS = {
     "core/adapters/etcd/local_restore.py": (1, "etcdutl"),
     "core/adapters/hosts/flag_validator.py": (1, "gets a kubeconfig that does not exist"),
     "core/adapters/hosts/routes.py": (1, "ssh -G"),
+    "core/adapters/kubeadm/rendering.py": (1, "a dry run in a sandbox without a network"),
     "core/kubeconfig/plugin.py": (1, "the credential plugin of the pinned context"),
     "core/kubeconfig/private_files.py": (1, "deletes a directory"),
     "core/verify/prober/process.py": (1, "implements start_detached"),

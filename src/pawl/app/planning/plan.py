@@ -24,6 +24,7 @@ from pawl.app.planning import own_plans
 from pawl.app.planning.earlier_attempts import earlier_attempts
 from pawl.app.planning.goal import Goal, resolve_target
 from pawl.app.planning.helm_charts import with_charts
+from pawl.app.planning.object_changes import with_object_changes
 from pawl.app.planning.observe import observe_with_retry
 from pawl.app.planning.passes import Lookups, PlanInputs, compute_plan
 from pawl.app.planning.releases import (
@@ -160,7 +161,7 @@ async def _plan_upgrade(
         ),
         templates=cluster.templates,
     )
-    upgrade = await compute_plan(goal, inputs, lookups)
+    upgrade = await with_object_changes(cluster, await compute_plan(goal, inputs, lookups), state)
     gaps = [await gap(upgrade, cluster, state) for gap in (_test_restore_gap, _network_check_gap)]
     return replace(
         upgrade,

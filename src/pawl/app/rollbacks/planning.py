@@ -8,12 +8,14 @@ from functools import partial
 from msgspec.structs import replace
 
 from pawl.app.cluster import Cluster
+from pawl.app.planning.late_findings import with_findings
+from pawl.app.planning.object_changes import with_object_changes
 from pawl.app.planning.restart_checks import with_restart_checks
 from pawl.app.planning.template_preview import require_publishable, with_version_files
 from pawl.app.reporting.report import recent_runs
 from pawl.app.rollbacks.charts import with_rendered_charts
 from pawl.app.rollbacks.history import journal_run
-from pawl.app.rollbacks.readiness import with_findings, with_readiness
+from pawl.app.rollbacks.readiness import with_readiness
 from pawl.app.rollbacks.restarts import with_forced_restarts
 from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
 from pawl.core.engine import plan_records
@@ -105,6 +107,7 @@ async def plan_for_target(
     await require_publishable(state, plan, cluster.templates)
     plan = with_version_files(plan, cluster.templates)
     plan = await with_rollback_checksums(plan, state, cluster.artifacts, cluster.runtime)
+    plan = await with_object_changes(cluster, plan, state)
     if plan.origin and plan.origin.from_minor:
         plan = await with_readiness(cluster, plan, state, report, is_preview=is_preview)
     else:

@@ -15,6 +15,7 @@ from pawl.app.check.plan_evidence import validate_flags_locally
 from pawl.app.check.release_data import load_addon_table, release_data_for
 from pawl.app.check.waivers import load as load_waivers
 from pawl.app.cluster import Cluster
+from pawl.app.planning.late_findings import with_findings
 from pawl.app.planning.plan import skipped_checks
 from pawl.app.rollbacks.rehearsal import RollbackRehearsal
 from pawl.check.adapters.rollback import check_objects, find_downgrade, unread_source
@@ -23,10 +24,8 @@ from pawl.check.ports.scan import AuditLogs
 from pawl.check.rollback.components import add_on_findings, new_settings
 from pawl.check.rollback.objects import ObjectCheck
 from pawl.check.rollback.versions import Downgrade
-from pawl.core.model import waivers
 from pawl.core.model.actions import BackupEtcd, CheckRollbackReadiness, RepairComponent
-from pawl.core.model.dates import iso_date
-from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code, Finding, Location, Severity, Subject, finding
@@ -124,19 +123,6 @@ async def with_readiness(
     gaps = (SkippedCheck(name=name, why=why) for name, why in skipped.items())
     plan = replace(plan, skipped_checks=(*plan.skipped_checks, *gaps))
     return with_findings(cluster, plan, state, owned)
-
-
-def with_findings(
-    cluster: Cluster, plan: Plan, state: ClusterState, found: Sequence[Finding]
-) -> Plan:
-    """Add findings and their waivers to a rollback plan. Raise `Refused` if a blocker remains."""
-    accepted = load_waivers(cluster.config.findings.waivers).by_code
-    marked, used, _, _ = waivers.mark(found, accepted, iso_date(state.taken_at))
-    if blockers := [each for each in marked if each.is_blocking]:
-        raise Refused(waivers.format_blockers(blockers), blockers)
-    return replace(
-        plan, findings=(*marked, *plan.findings), waivers=tuple(sorted({*plan.waivers, *used}))
-    )
 
 
 def _with_rehearsal(step: Step) -> Step:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from pawl.app.cluster import Cluster
-from pawl.app.rollbacks.readiness import with_findings
+from pawl.app.planning.late_findings import with_findings
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState

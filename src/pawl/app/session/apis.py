@@ -193,7 +193,7 @@ class ApiSession(HostSession):
         layout, timeouts = self.config.layout, self.config.policy.timeouts
         if layout.kind != "kubeadm":
             return None
-        return LiveKubeadm(self.hosts, self.kube_client, layout, timeouts)
+        return LiveKubeadm(self.hosts, self.kube_client, self.artifacts, layout, timeouts)
 
     @cached_property
     def pack_runners(self) -> tuple[PackRunner, ...]:

@@ -15,19 +15,20 @@ from pawl.core.model.redaction import REDACTED, redact, redact_document
 Json = dict[str, Any]
 
 _SERVER_METADATA = ("creationTimestamp", "generation", "managedFields", "resourceVersion", "uid")
-_CONTROLLER_ANNOTATIONS = (
+_DERIVED_ANNOTATIONS = (
     "deployment.kubernetes.io/revision",
     "deprecated.daemonset.template.generation",
+    "kubeadm.kubernetes.io/component-config.hash",
 )
 _ITEM_KEYS = ("mountPath", "name")
 """The fields that identify an item of a list. One volume can be mounted at several paths."""
 
 
 def comparable(found: Json) -> Json:
-    """Return an object without the fields that the API server and the controllers maintain."""
+    """Return an object without the fields that the API server or a program derives."""
     metadata = {k: v for k, v in found.get("metadata", {}).items() if k not in _SERVER_METADATA}
     annotations = metadata.pop("annotations", None) or {}
-    if kept := {k: v for k, v in annotations.items() if k not in _CONTROLLER_ANNOTATIONS}:
+    if kept := {k: v for k, v in annotations.items() if k not in _DERIVED_ANNOTATIONS}:
         metadata["annotations"] = kept
     return {k: v for k, v in found.items() if k != "status"} | {"metadata": metadata}
 

@@ -5,9 +5,11 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Any, Literal
 
 import msgspec
+
+from pawl.core.model.names import OptionalVersion
 
 
 class AnnouncedChange(msgspec.Struct, frozen=True, kw_only=True):
@@ -39,3 +41,23 @@ class UnannouncedChange(msgspec.Struct, frozen=True, kw_only=True):
     subject: str
     diff: tuple[str, ...]
     is_restored: bool = False
+
+
+class ObjectUpdate(msgspec.Struct, frozen=True, kw_only=True):
+    """The whole objects before and after one part of a step, by subject. They can contain secrets,
+    so they never enter a plan or the journal.
+
+    Attributes:
+        part: "apply" for kubeadm's configuration, or the name of an add-on.
+        version: The version of kubeadm, for an upgrade.
+        before: The previous objects. None is one that does not exist.
+        conflicts: The fields that both kubeadm and the operator change. `after` has the operator's
+            values.
+    """
+
+    step: str = ""
+    part: str = ""
+    version: OptionalVersion = ""
+    before: dict[str, dict[str, Any] | None]
+    after: dict[str, dict[str, Any]]
+    conflicts: dict[str, tuple[str, ...]] = {}

@@ -87,13 +87,12 @@ KUBEADM_V1BETA4_SINCE = Minor(1, 31)
 KUBEADM_INSTANCE_CONFIG_SINCE = Minor(1, 34)
 """The first kubeadm version that moves the CRI socket from kubeadm-flags.env and a Node annotation
 to instance-config.yaml (KEP-4656). Older versions fail without the annotation."""
-KUBEADM_PATCH_TARGETS = {
-    "kubeletconfiguration": Minor(1, 25),
-    "corednsdeployment": Minor(1, 31),
-    "kubeproxydaemonset": Minor(1, 37),
-}
-"""For each component that kubeadm patches can target, the first kubeadm version that accepts that
-target (kubeadm/util/patches/patches.go)."""
+KUBEADM_KUBELET_PATCHES_SINCE = Minor(1, 25)
+"""The first kubeadm version that accepts the patch target "kubeletconfiguration"
+(kubeadm/util/patches/patches.go)."""
+KUBEADM_PHASE_DRY_RUN_SINCE = Minor(1, 30)
+"""The first kubeadm version with which pawl uses `init phase --dry-run`. Up to 1.25, only `init`
+has that flag, and the tests have no release between these two."""
 KUBEADM_CONFIG_APIS_REMOVED = {"v1beta2": Minor(1, 27), "v1beta3": Minor(1, 37), "v1beta4": None}
 """For each kubeadm configuration API version, oldest first, the first kubeadm version that can no
 longer read it (`validateSupportedVersion` in kubeadm/util/config/common.go)."""

@@ -66,7 +66,12 @@ def prepend_image_staging(draft: Draft, state: ClusterState) -> None:
 
 def kubeadm_host(state: ClusterState) -> str:
     """Return a control plane host on which pawl can run kubeadm, or "" if it has SSH to none."""
-    return min((h.name for h in state.hosts if h.ssh and state.api_server(h.name)), default="")
+    return min(control_plane_hosts(state), default="")
+
+
+def control_plane_hosts(state: ClusterState) -> list[str]:
+    """Return the control plane hosts to which pawl has SSH access."""
+    return [h.name for h in state.hosts if h.ssh and state.api_server(h.name)]
 
 
 def plan_kubeadm_config(

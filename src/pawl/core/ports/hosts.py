@@ -16,9 +16,11 @@ from typing import Literal, Protocol
 
 import msgspec
 
+from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
 from pawl.core.model.facts.cluster import FileChecksums
 from pawl.core.model.facts.etcd_settings import EtcdSettings
 from pawl.core.model.packages import Capability
+from pawl.core.model.plan import Plan, Step
 from pawl.core.ports.artifacts import Download
 
 CHECK_TTL_SECONDS = 1.0
@@ -177,14 +179,45 @@ KubeadmPart = Literal["apply", "node", "kube-proxy", "coredns"]
 
 
 class Kubeadm(Protocol):
-    async def upgrade(self, host: str, part: KubeadmPart, release: HostRelease, epoch: int) -> None:
-        """Run one phase of `kubeadm upgrade` on a host, using a kubeadm release that has already
-        been uploaded there.
+    async def preview(
+        self, plan: Plan, steps: Sequence[Step], hosts: Sequence[str]
+    ) -> list[ObjectUpdate]:
+        """Return what these consecutive steps of a plan do to kubeadm's objects. Read-only.
+
+        `hosts` are the control plane hosts. Raises `StepFailed` if kubeadm cannot render the
+        objects, or the API server rejects them.
+        """
+        ...
+
+    async def upgrade(
+        self,
+        host: str,
+        part: KubeadmPart,
+        release: HostRelease,
+        epoch: int,
+        update: ObjectUpdate | None = None,
+    ) -> list[UnannouncedChange]:
+        """Perform one phase of `kubeadm upgrade`, with a kubeadm release that is staged on a host.
 
         "apply" updates the cluster's configuration and the host's, and runs once per cluster.
         "node" updates only the host's configuration. The other parts upgrade one add-on. Static pod
-        manifests and certificates are not changed. Raises `StepFailed` with kubeadm's last output.
+        manifests and certificates are not changed. The cluster's objects get the content of the
+        part's `update`, which the host keeps for a rollback.
+
+        Returns:
+            What kubeadm wrote differently, and pawl has restored.
+
+        Raises:
+            StepFailed: kubeadm failed. The message has its last output.
         """
+        ...
+
+    async def write(self, update: ObjectUpdate) -> None:
+        """Write the objects of a rollback. Raises `Temporary` if one has changed since."""
+        ...
+
+    async def differences(self, update: ObjectUpdate) -> list[UnannouncedChange]:
+        """Compare the live objects with the result of an update."""
         ...
 
     async def restore_cri_socket(self, host: str, node: str, epoch: int) -> None:

@@ -9,6 +9,9 @@ from pawl.core.model.version_table import KUBEADM_COREDNS
 from pawl.core.release_data import corefile
 
 WORKLOAD = "kube-system/Deployment/coredns"
+OLDEST_WITHOUT_MIGRATION = Version.parse("1.8.0")
+"""The last CoreDNS release that removed an option (`corefile.shipped()`). From then on, kubeadm
+keeps an edited Corefile unchanged, as pawl does."""
 
 
 def migration_obstacle(state: ClusterState, minor: Minor) -> str | None:
@@ -27,6 +30,8 @@ def migration_obstacle(state: ClusterState, minor: Minor) -> str | None:
         return f"runs {running}, which is newer than the {bundled} that kubeadm {minor} installs"
     if all(release.version != running for release in corefile.shipped().releases):
         return f"runs {running}, which kubeadm {minor} does not recognize as a CoreDNS release"
+    if Version.parse(running) < OLDEST_WITHOUT_MIGRATION:
+        return f"runs {running}, whose Corefile may have options that newer releases reject"
     return None
 
 

@@ -30,7 +30,7 @@ from pawl.core.model.settings.add_ons import HELM_RELEASE, AddOnConfig
 from pawl.core.model.similar_findings import describe_unread
 from pawl.core.model.version import Version, has_reached
 from pawl.core.rules.add_ons import unfinished_remedy
-from pawl.core.steps import component, proxy_rollout, staging
+from pawl.core.steps import component, kubeadm_objects, proxy_rollout, staging
 from pawl.core.steps.destinations import admits_new_pods
 from pawl.core.steps.executors import performs
 from pawl.core.steps.kubeadm import is_superseded
@@ -68,11 +68,15 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
     managed = {
         a.workload: KUBEADM_ADD_ONS[a.workload] for a in found if a and not a.externally_managed
     }
+    previewed = await kubeadm_objects.preview(ctx, [ctx.step]) if managed else []
+    updates = {update.part: update for update in previewed if update.part in managed.values()}
     for workload, name in managed.items():
         target = f"{host} {name} {version}"
         conditions = [partial(admits_new_pods, ctx, managed), partial(_is_managed, ctx, workload)]
         async with gate.destructive(ctx, "kubeadm-upgrade", target, conditions) as permit:
-            await kubeadm.upgrade(host, name, release, permit.epoch)
+            await kubeadm.upgrade(host, name, release, permit.epoch, updates.get(name))
+        if name in updates:
+            kubeadm_objects.report_unannounced(ctx, updates[name])
     note = "".join(
         [
             await _wait_for_rollout(ctx, w, action.limits or {}, may_lag=True)
@@ -87,6 +91,9 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
                 f"{release_of(add_on) or 'an image without a version'}. Check whether another "
                 f"tool or an admission webhook changes {workload}, then run `pawl run`."
             )
+    for update in updates.values():
+        for change in await kubeadm.differences(update):
+            ctx.report_change(change)
     if not managed:
         return "this cluster no longer has a kube-proxy or CoreDNS that kubeadm manages."
     await require_pod_network(ctx)
@@ -96,11 +103,18 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
 @performs(SetAddOnImages)
 async def set_add_on_images(action: SetAddOnImages, ctx: Context) -> str:
     workload = action.workload
+    kubeadm, updates = ctx.ports.kubeadm, []
     if (await _read(ctx, workload)).images != action.images:
+        updates = await kubeadm_objects.preview(ctx, [ctx.step])
         conditions = [partial(admits_new_pods, ctx, [workload])]
         async with gate.destructive(ctx, "set-images", workload, conditions, on_host=False):
-            await ctx.ports.add_ons.set_images(workload, action.images)
+            if kubeadm and updates:
+                await kubeadm.write(*updates)
+            else:
+                await ctx.ports.add_ons.set_images(workload, action.images)
     await _wait_for_rollout(ctx, workload, action.limits or {})
+    for change in await kubeadm.differences(*updates) if kubeadm and updates else ():
+        ctx.report_change(change)
     return f"{name_of(workload)} runs {', '.join(image for _, image in action.images)} everywhere."
 
 
@@ -403,7 +417,8 @@ async def _wait_for_rollout(
         add_on = await _read(ctx, workload)
         reason = add_on.rolling
         dead = len(ctx.exclusion().dead_nodes)
-        if workload == KUBE_PROXY and not may_lag and 0 < dead == add_on.unready:
+        is_stalled = not may_lag and 0 < dead == add_on.unready
+        if workload == KUBE_PROXY and (is_stalled or (add_on.is_on_delete and add_on.outdated)):
             await proxy_rollout.replace_stalled_pod(ctx, dead)
         elif limits and workload == KUBE_PROXY and add_on.outdated:
             await proxy_rollout.replace_batch(ctx, limits, attempted)

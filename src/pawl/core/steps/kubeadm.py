@@ -16,18 +16,22 @@ from pawl.core.model.actions import (
     StageBinaries,
     StageImages,
     SyncKubeadmConfig,
+    UpgradeAddOns,
 )
 from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.binaries import HostComponent
+from pawl.core.model.changes import ObjectUpdate
 from pawl.core.model.errors import StepFailed, Unreachable
+from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.core.model.facts.cluster import KubeadmState
-from pawl.core.model.facts.images import short_name
+from pawl.core.model.facts.images import is_image_name, short_name
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.rollout import ETCD_STAGING
 from pawl.core.model.version import Minor, Version
 from pawl.core.ports.hosts import Kubeadm, KubeadmPart
 from pawl.core.rules.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
-from pawl.core.steps import component, staging
+from pawl.core.rules.kubeadm_objects import main_container
+from pawl.core.steps import component, kubeadm_objects, staging
 from pawl.core.steps.executors import performs
 from pawl.core.steps.node_checks import is_registered
 
@@ -68,8 +72,10 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
     await gather(stage_in_order, [[kubelet], *static_pods.values()], parallel)
     config = await ctx.ports.kube.kubeadm_config()
     images: dict[str, list[str]] = defaultdict(list)
-    for image in await kubeadm.list_images(action.host, action.target, config):
-        for host in action.hosts.get(short_name(image), ()):
+    merged = await _check_objects(ctx, Version.parse(action.target))
+    for listed in await kubeadm.list_images(action.host, action.target, config):
+        image = merged.get(short_name(listed), listed)
+        for host in action.hosts.get(short_name(listed), ()):
             images[host].append(image)
     skipped = {worker.host for worker in ctx.exclusion().unavailable} & images.keys()
 
@@ -88,6 +94,28 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
     staged = counted(len(hosts - skipped), "host")
     note = f" Skipped as unavailable: {abbreviate(sorted(skipped))}." if skipped else ""
     return f"the images for Kubernetes {action.target} are on {staged}.{note}"
+
+
+async def _check_objects(ctx: Context, version: Version) -> dict[str, str]:
+    """Compare the changes to kubeadm's objects up to `version` with the plan, and return each
+    add-on's new image, which may be in the operator's own repository."""
+    steps = [
+        step
+        for step in ctx.plan.steps
+        if isinstance(step.action, SyncKubeadmConfig | UpgradeAddOns)
+        if not step.action.target or Version.parse(step.action.target) <= version
+    ]
+    if is_superseded(ctx, str(version), ctx.state.kubeadm or KubeadmState()):
+        return {}
+    updates = await kubeadm_objects.preview(ctx, steps)
+    kubeadm_objects.require_announced(ctx, updates)
+    images = {
+        name: main_container(update.after[workload], name)["image"]
+        for update in updates
+        for workload, name in KUBEADM_ADD_ONS.items()
+        if workload in update.after and update.version == str(version)
+    }
+    return {name: image for name, image in images.items() if is_image_name(image)}
 
 
 def _deferred_steps(ctx: Context) -> set[str]:
@@ -122,7 +150,12 @@ async def sync_kubeadm_config(action: SyncKubeadmConfig, ctx: Context) -> str:
         if not config.version or Minor.parse(config.version) < previous:
             await _set_version(ctx, f"{previous}.0")
         await staging.ensure_staged(ctx, *action.installs(ctx.state))
-        await run_upgrade(ctx, action.host, "apply", action.target)
+        updates = await kubeadm_objects.preview(ctx, [ctx.step])
+        await run_upgrade(ctx, action.host, "apply", action.target, *updates)
+    elif lower:
+        for update in await kubeadm_objects.preview(ctx, [ctx.step]):
+            async with ctx.effect("update-kubeadm-config", action.target, on_host=False):
+                await _require_kubeadm(ctx).write(update)
     await _set_version(ctx, action.target, lower=lower)
     return f"kubeadm-config specifies Kubernetes {action.target}."
 
@@ -147,7 +180,9 @@ def is_superseded(ctx: Context, version: str, config: KubeadmState) -> bool:
     )
 
 
-async def run_upgrade(ctx: Context, host: str, part: KubeadmPart, version: str) -> None:
+async def run_upgrade(
+    ctx: Context, host: str, part: KubeadmPart, version: str, update: ObjectUpdate | None = None
+) -> None:
     """Run the configuration phases of `kubeadm upgrade apply` or `kubeadm upgrade node` with the
     kubeadm that is staged on the host. No manifest changes, so nothing restarts."""
     kubeadm = _require_kubeadm(ctx)
@@ -159,7 +194,9 @@ async def run_upgrade(ctx: Context, host: str, part: KubeadmPart, version: str) 
     async with gate.destructive(
         ctx, "kubeadm-upgrade", target, conditions, on_host=False
     ) as permit:
-        await kubeadm.upgrade(host, part, release, permit.epoch)
+        restored = await kubeadm.upgrade(host, part, release, permit.epoch, update)
+    for change in restored:
+        ctx.report_change(change)
     if has_obsolete_master_taint(ctx.state.node(node), version):
         async with ctx.effect("remove-master-taint", node, on_host=False):
             await ctx.ports.kube.untaint(node, MASTER_TAINT)

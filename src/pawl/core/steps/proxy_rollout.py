@@ -57,7 +57,7 @@ async def replace_batch(
 
 async def replace_stalled_pod(ctx: Context, dead_nodes: int) -> None:
     """Delete one old pod if all live nodes have an available one. The controller replaces none
-    while the pods of dead nodes use up the DaemonSet's maxUnavailable."""
+    while the pods of dead nodes use up the DaemonSet's maxUnavailable, or with OnDelete."""
 
     async def is_available() -> Verdict:
         found = await ctx.ports.add_ons.proxy_pods(dead_nodes)

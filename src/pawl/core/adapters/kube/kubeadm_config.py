@@ -107,6 +107,19 @@ def for_rollback(text: str, version: str) -> str:
     return serialize(root)
 
 
+def for_dry_run(text: str, version: str, certificates: str) -> str:
+    """Return the ClusterConfiguration for an older or newer kubeadm, with another
+    `certificatesDir`."""
+    root = _parse(for_rollback(for_version(text, version), version))
+    _child(root, "certificatesDir", _string("")).value = certificates
+    return serialize(root)
+
+
+def certificates_directory(text: str) -> str:
+    """Return the `certificatesDir` of a ClusterConfiguration, or kubeadm's default."""
+    return str(_child(_parse(text), "certificatesDir", _string("/etc/kubernetes/pki")).value)
+
+
 def _convert_to_v1beta3(section: yaml.Node, depth: int = 2) -> None:
     """Remove the fields of v1beta4 in place, and convert each `extraArgs` list to a map. Like
     kubeadm's own conversion, keep only the last value of a repeated flag."""

@@ -139,6 +139,7 @@ class WorkloadSpec(ApiStruct, frozen=True, kw_only=True):
     selector: SelectorPart | None = None
     template: TemplateImages = TemplateImages()
     strategy: StrategyPart = StrategyPart()
+    update_strategy: StrategyPart = StrategyPart()
 
     @property
     def desired_replicas(self) -> int:

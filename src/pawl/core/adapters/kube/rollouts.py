@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET
+
 from pawl.core.adapters.kube.objects import WorkloadObject, WorkloadSpec
 from pawl.core.model.facts.workloads import AddOn, Images
 from pawl.core.model.plural import counted
@@ -44,6 +46,7 @@ def as_add_on(kind: str, workload: WorkloadObject) -> AddOn:
         images=images_of(workload.spec),
         rolling=rollout_blocker(kind, workload) or "",
         externally_managed=ADDON_MANAGER_LABEL in (workload.metadata.labels or {}),
+        is_on_delete=workload.spec.update_strategy.type == "OnDelete" or UNSET,
         unready=max(0, desired - status.number_ready),
         outdated=max(0, desired - status.updated_scheduled),
     )

@@ -3,60 +3,146 @@
 from __future__ import annotations
 
 import json
+import re
 import textwrap
-from collections.abc import Mapping
-from typing import Any
 
+from pawl.core.adapters.kube import kubeadm_config
+from pawl.core.documents.trees import Unparsable
+from pawl.core.documents.values import first_mapping
+from pawl.core.formats.diffs import Json, comparable
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.version import Minor
-from pawl.core.model.version_table import KUBEADM_PATCH_TARGETS, KUBEADM_UPGRADE_PHASES_SINCE
+from pawl.core.model.version_table import (
+    KUBEADM_KUBELET_PATCHES_SINCE,
+    KUBEADM_PHASE_DRY_RUN_SINCE,
+    KUBEADM_UPGRADE_PHASES_SINCE,
+)
 from pawl.core.ports.hosts import KubeadmPart
+from pawl.core.rules.kubeadm_objects import CLUSTER_CONFIGURATION, KUBEADM_CONFIG, Objects
 
 CONFIG_FILE = "kubeadm.conf"
 """The name of the file for `kubeadm --config`. Its extension keeps kubeadm from mistaking it for a
 patch."""
 PATCHES = "."
 """The directory for `kubeadm --patches`, which is kubeadm's working directory."""
-_PATCH_TARGETS: dict[KubeadmPart, str] = {
-    "apply": "kubeletconfiguration",
-    "node": "kubeletconfiguration",
-    "coredns": "corednsdeployment",
-    "kube-proxy": "kubeproxydaemonset",
+CONFIG_MAPS = {
+    KUBEADM_CONFIG: CLUSTER_CONFIGURATION,
+    "kube-system/ConfigMap/kubelet-config": "kubelet",
+    "kube-system/ConfigMap/kube-proxy": "config.conf",
 }
+"""The ConfigMaps that configure kubeadm, each with the key of its document."""
+LAST_OBJECTS: dict[KubeadmPart, str] = {
+    "apply": "kube-system/RoleBinding/kubeadm:kubelet-config",
+    "coredns": "kube-system/Service/kube-dns",
+    "kube-proxy": "kube-system/RoleBinding/kube-proxy",
+}
+"""The object with which a successful dry run of each part ends."""
+_PHASES_BEFORE_OBJECTS = (
+    "preflight,certs,kubeconfig,kubelet-start,control-plane,etcd,wait-control-plane,"
+    "mark-control-plane,bootstrap-token,kubelet-finalize"
+)
+_NO_CERTIFICATES = "/pawl-dry-run"
+"""The `certificatesDir` of a dry run, which would otherwise validate the host's certificates."""
+_NO_CLUSTER = {
+    "current-context": "none",
+    "contexts": [{"name": "none", "context": {"cluster": "none"}}],
+    "clusters": [{"name": "none", "cluster": {"server": "https://cluster.invalid"}}],
+}
+_WRITTEN_OBJECT = re.compile(
+    r"^\[dryrun\] Would perform action (?:CREATE|UPDATE) .*\n\[dryrun\] Attached object:\n"
+    r"((?:(?!\[).*\n)+)",
+    re.MULTILINE,
+)
+_NOT_UPGRADED = re.compile(r"kube-system/Secret/.*|kube-public/ConfigMap/cluster-info")
+"""The objects that only `kubeadm init` writes: a bootstrap token and the cluster's address."""
 
 
-def takes_patches(part: KubeadmPart, version: str) -> bool:
-    """Return whether this kubeadm version supports `--patches` for the configuration or add-on that
-    the upgrade phase `part` writes."""
-    return Minor.parse(version) >= KUBEADM_PATCH_TARGETS[_PATCH_TARGETS[part]]
+def takes_patches(version: str) -> bool:
+    """Return whether this kubeadm version can patch the kubelet's configuration."""
+    return Minor.parse(version) >= KUBEADM_KUBELET_PATCHES_SINCE
 
 
 def needs_config_file(part: KubeadmPart, version: str) -> bool:
     """Return whether kubeadm needs a `--config` file for the upgrade phase `part`. It does if pawl
     runs a phase of `kubeadm init`, which does not read ConfigMaps."""
-    return part != "node" and Minor.parse(version) < KUBEADM_UPGRADE_PHASES_SINCE
+    return part == "apply" and Minor.parse(version) < KUBEADM_UPGRADE_PHASES_SINCE
 
 
 def arguments(part: KubeadmPart, version: str) -> list[list[str]]:
-    """Return the arguments of the kubeadm commands that perform the upgrade phase `part`, in order.
+    """Return the arguments of the kubeadm commands that perform "apply" or "node", in order.
 
-    The commands skip the preflight checks, which pawl has made, and the static pods, which pawl
-    changes itself. If `kubeadm upgrade` has no phases, the equivalent `kubeadm init` phases are
-    used. The bootstrap-token phase is never among them, because it would create a join token.
+    The commands skip the preflight checks, which pawl has made, and the static pods and add-ons,
+    which pawl changes itself. If `kubeadm upgrade` has no phases, the equivalent `kubeadm init`
+    phases are used, except for bootstrap-token, which would create a join token.
     """
-    patches = [f"--patches={PATCHES}"] if takes_patches(part, version) else []
+    patches = [f"--patches={PATCHES}"] if takes_patches(version) else []
     skip = "--skip-phases=preflight,control-plane"
     if Minor.parse(version) >= KUBEADM_UPGRADE_PHASES_SINCE:
         if part == "apply":
             return [["upgrade", "apply", "--yes", f"v{version}", f"{skip},addon", *patches]]
-        if part == "node":
-            return [["upgrade", "node", f"{skip},addon", *patches]]
-        return [["upgrade", "node", "phase", "addon", part, *patches]]
+        return [["upgrade", "node", f"{skip},addon", *patches]]
     config = f"--config={CONFIG_FILE}"
-    if part not in ("apply", "node"):
-        return [["init", "phase", "addon", part, config]]
     upload = [["init", "phase", "upload-config", "all", config]] if part == "apply" else []
     # Without a patch, `upgrade node` would only discard the node's own kubelet settings.
     return [*upload, ["upgrade", "node", skip, *patches]] if patches else upload
+
+
+def dry_run_arguments(part: KubeadmPart, version: str, target: str) -> list[list[str]]:
+    """Return the commands with which kubeadm `version` prints the objects that an upgrade to
+    `target` writes in `part`. The phases of `kubeadm init` print them without a cluster."""
+    options = ["--dry-run", f"--config={CONFIG_FILE}"]
+    if Minor.parse(version) < KUBEADM_PHASE_DRY_RUN_SINCE:
+        other = "coredns" if part == "kube-proxy" else "kube-proxy"
+        skipped = "addon" if part == "apply" else f"upload-config,addon/{other}"
+        return [["init", f"--skip-phases={_PHASES_BEFORE_OBJECTS},{skipped}", *options]]
+    phases = [["upload-config", "all"] if part == "apply" else ["addon", part]]
+    if part == "apply" and Minor.parse(target) >= KUBEADM_UPGRADE_PHASES_SINCE:
+        phases.append(["bootstrap-token"])
+    return [["init", "phase", *phase, *options, "--kubeconfig=admin.conf"] for phase in phases]
+
+
+def dry_run_files(live: Objects, version: str) -> dict[str, str]:
+    """Return the input files for a dry run of kubeadm `version`, from the live `CONFIG_MAPS`."""
+    cluster, *components = _documents(live)
+    own = kubeadm_config.with_init_configuration(
+        kubeadm_config.for_dry_run(cluster, version, _NO_CERTIFICATES),
+        localAPIEndpoint={"advertiseAddress": "192.0.2.1"},
+        nodeRegistration={"name": "unused", "criSocket": "unix:///unused"},
+        patches={"directory": PATCHES},
+    )
+    return {CONFIG_FILE: join_documents(own, *components), "admin.conf": json.dumps(_NO_CLUSTER)}
+
+
+def parse_dry_run(output: str, live: Objects) -> dict[str, Json]:
+    """Return the objects in the output of a dry run with `dry_run_files(live)`, by subject.
+
+    Raises:
+        StepFailed: The output has an object that pawl cannot read or write.
+    """
+    directory = kubeadm_config.certificates_directory(_documents(live)[0])
+    objects = {}
+    for block in _WRITTEN_OBJECT.findall(output.replace(_NO_CERTIFICATES, directory)):
+        try:  # Up to 1.31, kubeadm indents the objects with a tab.
+            found = first_mapping(re.sub(r"(?m)^\t", "", block).encode())
+            metadata, kind = found["metadata"], found["kind"]
+            subject = "/".join(filter(None, (metadata.get("namespace"), kind, metadata["name"])))
+        except (Unparsable, KeyError) as error:
+            raise StepFailed("a dry run of kubeadm printed an invalid object") from error
+        if not _NOT_UPGRADED.fullmatch(subject):
+            if kind not in PATHS:
+                raise StepFailed(f"kubeadm writes {subject}, whose kind pawl does not know")
+            objects[subject] = comparable(found)
+    return objects
+
+
+def _documents(live: Objects) -> list[str]:
+    return [(live[name] or {}).get("data", {}).get(key, "") for name, key in CONFIG_MAPS.items()]
+
+
+def join_documents(*texts: str) -> str:
+    """Return a YAML file with the documents that are not empty."""
+    return "\n---\n".join(text.strip().removeprefix("---") for text in texts if text) + "\n"
 
 
 def kubelet_patch(config: str) -> dict[str, str]:
@@ -70,12 +156,3 @@ def kubelet_patch(config: str) -> dict[str, str]:
     lines = [line for line in config.splitlines(keepends=True) if not line.startswith("---")]
     value = textwrap.indent("".join(lines), "    ")
     return {"kubeletconfiguration+json.yaml": f'- op: replace\n  path: ""\n  value:\n{value}'}
-
-
-def add_on_patch(part: KubeadmPart, pod_settings: Mapping[str, Any]) -> dict[str, str]:
-    """Return a kubeadm patch, as {file name: content}, that sets values in an add-on's pod spec."""
-    operations = [
-        {"op": "add", "path": f"/spec/template/spec/{path}", "value": value}
-        for path, value in pod_settings.items()
-    ]
-    return {f"{_PATCH_TARGETS[part]}+json.json": json.dumps(operations)}

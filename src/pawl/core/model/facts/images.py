@@ -61,6 +61,12 @@ def short_name(image: str) -> str:
     return image.rpartition("/")[2].partition(":")[0]
 
 
+def split_tag(image: str) -> tuple[str, str]:
+    """Return the repository of an image and its tag, or "" for the tag. A digest is dropped."""
+    found = _TAG.fullmatch(image)
+    return (found["name"], found["tag"]) if found else (image.partition("@")[0], "")
+
+
 def digest_of(image: str) -> str:
     """Return the digest of a reference such as "etcd:3.6.8-0@sha256:…", or "" if it has none."""
     return image.partition("@")[2]

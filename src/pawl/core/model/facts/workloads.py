@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET, UnsetType
+
 from pawl.core.model.facts.fact import Fact
 
 
@@ -95,6 +97,7 @@ class AddOn(Fact, frozen=True, kw_only=True):
     another tool manages the add-on, in which case kubeadm must not update it. For a DaemonSet,
     `unready` counts its pods that are not Ready, and `outdated` counts those that are not updated.
     `instances` counts the static pods or systemd units of an add-on that has no controller.
+    `is_on_delete` is true if its controller replaces only the pods that someone deletes.
     """
 
     workload: str
@@ -104,6 +107,7 @@ class AddOn(Fact, frozen=True, kw_only=True):
     unready: int = 0
     outdated: int = 0
     instances: int = 0
+    is_on_delete: bool | UnsetType = UNSET
     helm: HelmRelease | None = None
 
     @property

@@ -1,0 +1,164 @@
+"""Computes what the steps of a plan do to kubeadm's objects, without changing them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from copy import deepcopy
+from dataclasses import dataclass, field
+
+from pawl.core.adapters.kube import kubeadm_config
+from pawl.core.adapters.kube.client import KubeBusy, KubeClient, KubeRefused
+from pawl.core.adapters.kubeadm import commands, objects
+from pawl.core.adapters.kubeadm.rendering import Renderer
+from pawl.core.formats.diffs import Json, object_diff
+from pawl.core.model.actions import SetAddOnImages, SyncKubeadmConfig, UpgradeAddOns
+from pawl.core.model.changes import ObjectUpdate
+from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
+from pawl.core.model.plan import Plan, Step
+from pawl.core.model.version import Minor, Version, minor_of
+from pawl.core.ports.hosts import KubeadmPart
+from pawl.core.rules import kubeadm_objects as rules
+from pawl.core.rules.kubeadm_objects import CLUSTER_CONFIGURATION, KUBEADM_CONFIG, Objects
+
+
+@dataclass
+class Preview:
+    """Predicts consecutive steps. Each one starts from the objects that the previous one leaves.
+
+    `hosts` are the control plane hosts, which may have saved objects.
+    """
+
+    client: KubeClient
+    renderer: Renderer
+    saved: objects.SavedObjects
+    plan: Plan
+    hosts: Sequence[str]
+    _objects: dict[str, Json | None] = field(default_factory=dict)
+
+    async def updates(self, step: Step) -> list[ObjectUpdate]:
+        action = step.action
+        if isinstance(action, UpgradeAddOns):
+            return [
+                await self._upgrade(step, name, action.target)
+                for workload, name in KUBEADM_ADD_ONS.items()
+                if workload in action.old and (await self._read([workload]))[workload]
+            ]
+        if isinstance(action, SetAddOnImages):
+            return [await self._revert_add_on(step, action)]
+        if not isinstance(action, SyncKubeadmConfig):
+            return []
+        config = (await self._read([KUBEADM_CONFIG]))[KUBEADM_CONFIG]
+        if not (text := (config or {}).get("data", {}).get(CLUSTER_CONFIGURATION)):
+            return []
+        current = kubeadm_config.parse_state(text).version
+        if action.target and current and Version.parse(current) > Version.parse(action.target):
+            return [await self._edit_config(step, action, is_lower=True)]
+        if action.host:
+            return [await self._upgrade(step, "apply", action.target)]
+        return [await self._edit_config(step, action, is_lower=False)]
+
+    async def _read(self, subjects: Iterable[str]) -> dict[str, Json | None]:
+        subjects = list(subjects)
+        missing = [subject for subject in subjects if subject not in self._objects]
+        self._objects |= await objects.read(self.client, missing)
+        return {subject: self._objects[subject] for subject in subjects}
+
+    async def _upgrade(self, step: Step, part: KubeadmPart, version: str) -> ObjectUpdate:
+        for saved in await self.saved.load(self.hosts, part) if part == "apply" else ():
+            if saved.overwritten and saved.update.version == version:
+                self._objects |= await self._recover(step, saved.update)
+        inputs = await self._read(commands.CONFIG_MAPS)
+        older, new = await self.renderer.outputs(step.action.host, part, version, inputs)
+        live = await self._read(new)
+        base = rules.closest([*older, new], live)
+        after, conflicts = {}, {}
+        for subject, content in new.items():
+            old = base.get(subject)
+            if found := live[subject]:
+                if old and old != content:  # Otherwise a default would count as the operator's.
+                    old, content = await objects.with_defaults(self.client, subject, old, content)
+                merged, fields = rules.upgraded(subject, old, found, content)
+                after[subject] = await self._validated(subject, found, merged)
+                conflicts |= {subject: tuple(fields)} if fields else {}
+            elif old is None or part == "apply":  # `kubeadm upgrade apply` creates it again.
+                after[subject] = content
+        return self._update(step, part, version, live, after, conflicts)
+
+    async def _recover(self, step: Step, interrupted: ObjectUpdate) -> Objects:
+        """Return the objects without what kubeadm wrote before a step was interrupted."""
+        inputs = {name: interrupted.before.get(name) for name in commands.CONFIG_MAPS}
+        _, written = await self.renderer.outputs(
+            step.action.host, "apply", interrupted.version, inputs
+        )
+        update = ObjectUpdate(before=interrupted.before, after=written)
+        return rules.reverted(await self._read(written), update)
+
+    async def _validated(self, subject: str, live: Json, merged: Json) -> Json:
+        if not object_diff(live, merged):
+            return live
+        try:
+            return await objects.as_stored(self.client, subject, merged)
+        except KubeBusy:
+            raise
+        except KubeRefused as error:
+            raise StepFailed(
+                f"a dry run of the update of {subject} failed: {error.failure.message}"
+            ) from error
+
+    async def _revert(self, part: str, subject: str) -> tuple[Objects, dict[str, Json]]:
+        """Return the live objects, and the objects without the upgrades to minor versions above the
+        plan's target. Without saved objects, as after a run of pawl 0.5, they are the same."""
+        target = minor_of(self.plan.target.kubernetes)
+        saved = [each.update for each in await self.saved.load(self.hosts, part)]
+        newer = [update for update in saved if target and Minor.parse(update.version) > target]
+        live = await self._read({subject, *(name for update in newer for name in update.after)})
+        result = live
+        for update in newer:
+            result = rules.reverted(result, update)
+        return live, {name: deepcopy(found) for name, found in sorted(result.items()) if found}
+
+    async def _revert_add_on(self, step: Step, action: SetAddOnImages) -> ObjectUpdate:
+        part, images = KUBEADM_ADD_ONS[action.workload], dict(action.images)
+        live, after = await self._revert(part, action.workload)
+        if workload := after.get(action.workload):
+            for container in workload["spec"]["template"]["spec"]["containers"]:
+                container["image"] = images.get(container["name"], container["image"])
+        return self._update(step, part, "", live, after, {})
+
+    async def _edit_config(
+        self, step: Step, action: SyncKubeadmConfig, *, is_lower: bool
+    ) -> ObjectUpdate:
+        """Predict a change of kubeadm-config that pawl makes without kubeadm."""
+        live: Objects = await self._read([KUBEADM_CONFIG])
+        after = {KUBEADM_CONFIG: deepcopy(live[KUBEADM_CONFIG] or {})}
+        if is_lower:
+            live, after = await self._revert("apply", KUBEADM_CONFIG)
+        data = after[KUBEADM_CONFIG]["data"]
+        text = data[CLUSTER_CONFIGURATION]
+        if action.flags:
+            text = kubeadm_config.with_api_server_flags(text, action.flags)
+        if action.target:
+            edit = kubeadm_config.for_rollback if is_lower else kubeadm_config.for_version
+            text = edit(text, action.target)
+        data[CLUSTER_CONFIGURATION] = text
+        return self._update(step, "apply", action.target, live, after, {})
+
+    def _update(
+        self,
+        step: Step,
+        part: str,
+        version: str,
+        before: Objects,
+        after: dict[str, Json],
+        conflicts: dict[str, tuple[str, ...]],
+    ) -> ObjectUpdate:
+        self._objects |= after
+        return ObjectUpdate(
+            step=step.id,
+            part=part,
+            version=version,
+            before=dict(before),
+            after=after,
+            conflicts=conflicts,
+        )

@@ -1,0 +1,185 @@
+"""Lets kubeadm print its objects in a dry run, which needs no cluster and changes nothing."""
+
+from __future__ import annotations
+
+import base64
+import posixpath
+import re
+import tempfile
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from subprocess import DEVNULL
+
+import anyio
+
+from pawl.core.adapters import confine
+from pawl.core.adapters.hosts.ssh import SshHosts
+from pawl.core.adapters.kubeadm import commands
+from pawl.core.formats.diffs import Json
+from pawl.core.kubeconfig.private_files import deleted_if_killed
+from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
+from pawl.core.model.errors import ArtifactError, StepFailed, Unreachable
+from pawl.core.model.version import Version, parse_reported_version
+from pawl.core.ports.artifacts import Artifacts
+from pawl.core.ports.hosts import KubeadmPart
+from pawl.core.rules.kubeadm_objects import Objects
+
+DRY_RUN_SECONDS = 60.0
+"""The timeout for one dry run, which takes 0.1 to 0.6 s on an idle core."""
+PATCH_DIRECTORY = "/etc/kubernetes/patches"
+"""The usual directory of the operator's patches, which Kubespray uses too."""
+_ADD_ON_PATCH = re.compile(r"(corednsdeployment|kubeproxydaemonset)[\w.+-]{0,200}", re.ASCII)
+_INSTALLED = (
+    "PATH=$PATH:/usr/local/bin:/opt/bin; command -v kubeadm && kubeadm version -o short || true"
+)
+_DRY_RUN = """\
+work=$(mktemp -d) && cd "$work" || exit
+trap 'rm -rf "$work"' EXIT
+while read -r name content; do printf '%s\\n' "$content" | base64 -d >"./$name"; done
+KUBEADM_INIT_DRYRUN_DIR=. "$@"
+"""
+
+
+@dataclass(frozen=True)
+class Program:
+    """A kubeadm binary on a host or, if `host` is "", on the workstation."""
+
+    version: str
+    host: str
+    path: str
+
+
+async def installed_kubeadm(hosts: SshHosts, host: str) -> Program | None:
+    """Return the kubeadm that the operator would run on a host."""
+    path, _, output = (await hosts.query(host, ["/bin/sh", "-c", _INSTALLED])).partition("\n")
+    version = parse_reported_version(output.strip())
+    return Program(version, host, path) if version else None
+
+
+@dataclass
+class Renderer:
+    """Finds and runs the kubeadm releases of one plan.
+
+    Attributes:
+        directory: The hosts' directory of staged kubelet releases, which include kubeadm.
+        binaries: The plan's checksums. A staged file runs only if it matches them.
+        searched: The hosts that may have a staged kubeadm.
+    """
+
+    hosts: SshHosts
+    artifacts: Artifacts
+    directory: str
+    binaries: Collection[Binaries]
+    searched: Sequence[str]
+    _found: dict[str, Program | None] = field(default_factory=dict)
+
+    async def outputs(
+        self, host: str, part: KubeadmPart, version: str, live: Objects
+    ) -> tuple[list[Objects], dict[str, Json]]:
+        """Return the objects of each available older kubeadm, oldest first, and of kubeadm
+        `version`. `live` has the ConfigMaps that configure kubeadm, and `host` has the patches.
+
+        Raises:
+            StepFailed: kubeadm `version` is unavailable or rejects the configuration.
+        """
+        if (program := await self._find(version)) is None:
+            raise StepFailed(f"kubeadm {version} is not staged, and cannot run on this machine")
+        patches = {} if part == "apply" else await self._patches(host)
+        new = await self._render(program, part, version, live, patches)
+        older: list[Objects] = []
+        for program in await self._older(host, Version.parse(version)):
+            with suppress(StepFailed):  # The configuration may have settings that are too new.
+                older.append(await self._render(program, part, version, live, patches))
+        return older, new
+
+    async def _older(self, host: str, target: Version) -> list[Program]:
+        installed = await installed_kubeadm(self.hosts, host)
+        programs = {installed.version: installed} if installed else {}
+        for version in {row.version for row in self.binaries if row.component == "kubelet"}:
+            is_needed = version not in programs and Version.parse(version) < target
+            if is_needed and (program := await self._find(version)):
+                programs[version] = program
+        versions = sorted(programs, key=Version.parse)
+        return [programs[version] for version in versions if Version.parse(version) < target]
+
+    async def _find(self, version: str) -> Program | None:
+        if version not in self._found:
+            self._found[version] = await self._staged(version) or await self._cached(version)
+        return self._found[version]
+
+    async def _staged(self, version: str) -> Program | None:
+        path = posixpath.join(self.directory, version, "kubeadm")
+        for host in self.searched:
+            install = HostComponent(host=host, component="kubelet", version=version)
+            with suppress(StepFailed, Unreachable):
+                output = await self.hosts.query(host, ["sha256sum", "--", path])
+                if output[:64] == approved_checksums(self.binaries, install).get("kubeadm"):
+                    return Program(version, host, path)
+        return None
+
+    async def _cached(self, version: str) -> Program | None:
+        cached = await self.artifacts.local_versions("kubelet")
+        if Version.parse(version) in cached and not confine.sandbox_blocker():
+            with suppress(ArtifactError, KeyError):
+                artifact = await self.artifacts.fetch("kubelet", version)
+                return Program(version, "", str(artifact.file("kubeadm").path))
+        return None
+
+    async def _patches(self, host: str) -> dict[str, str]:
+        argv = ["/bin/sh", "-c", '[ ! -d "$1" ] || ls -p -- "$1"', "sh", PATCH_DIRECTORY]
+        names = filter(_ADD_ON_PATCH.fullmatch, (await self.hosts.query(host, argv)).splitlines())
+        return {n: await self.hosts.read_file(host, f"{PATCH_DIRECTORY}/{n}") or "" for n in names}
+
+    async def _render(
+        self,
+        program: Program,
+        part: KubeadmPart,
+        target: str,
+        live: Objects,
+        patches: Mapping[str, str],
+    ) -> dict[str, Json]:
+        files = {**patches, **commands.dry_run_files(live, program.version)}
+        run = self._run_on_host if program.host else _run_in_sandbox
+        arguments = commands.dry_run_arguments(part, program.version, target)
+        results = [await run(program, each, files) for each in arguments]
+        # The exit status is no use: without certificates, a dry run fails after these objects.
+        objects = commands.parse_dry_run("\n".join(output for output, _ in results), live)
+        if commands.LAST_OBJECTS[part] not in objects:
+            lines = [line for line in results[0][1].splitlines() if not line.startswith("To see")]
+            raise StepFailed(
+                f"a dry run of kubeadm {program.version} on {program.host or 'this machine'} "
+                f"failed: {lines[-1] if lines else 'it printed no objects'}"
+            )
+        return objects
+
+    async def _run_on_host(
+        self, program: Program, arguments: Sequence[str], files: Mapping[str, str]
+    ) -> tuple[str, str]:
+        lines = (f"{n} {base64.b64encode(text.encode()).decode()}\n" for n, text in files.items())
+        argv = ["/bin/sh", "-c", _DRY_RUN, "sh", program.path, *arguments]
+        result = await self.hosts.connections.run(
+            program.host, argv, timeout=DRY_RUN_SECONDS, stdin="".join(lines)
+        )
+        return result.out, result.err
+
+
+async def _run_in_sandbox(
+    program: Program, arguments: Sequence[str], files: Mapping[str, str]
+) -> tuple[str, str]:
+    temporary = tempfile.TemporaryDirectory(prefix="pawl-kubeadm-")
+    with deleted_if_killed(Path(temporary.name)), temporary as directory:
+        for name, text in files.items():
+            await anyio.Path(directory, name).write_text(text, encoding="utf-8")
+        confine.chown_to_sandbox_user(directory)
+        with anyio.move_on_after(DRY_RUN_SECONDS):
+            result = await anyio.run_process(
+                confine.command(directory, program.path, arguments),
+                stdin=DEVNULL,
+                check=False,
+                cwd=directory,
+                env={"KUBEADM_INIT_DRYRUN_DIR": "."},
+            )
+            return result.stdout.decode(errors="replace"), result.stderr.decode(errors="replace")
+    return "", f"it did not exit within {DRY_RUN_SECONDS:g} s"

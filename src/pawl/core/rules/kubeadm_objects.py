@@ -1,0 +1,121 @@
+"""Decide the content of kubeadm's objects after an upgrade or a rollback.
+
+kubeadm replaces whole objects, and so deletes the operator's changes (kubernetes/kubeadm#3033).
+pawl instead applies the difference between the output of the old and the new kubeadm.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from copy import deepcopy
+
+from pawl.core.formats.diffs import Json, object_diff
+from pawl.core.formats.merge import merge
+from pawl.core.model.changes import AnnouncedChange, ObjectUpdate, UnannouncedChange
+from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS
+from pawl.core.model.facts.images import FROZEN_REGISTRY, registry_of, split_tag
+from pawl.core.model.findings import Code, Finding, finding
+
+Objects = Mapping[str, Json | None]
+"""Objects by their subject (see `AnnouncedChange`). None is an object that does not exist."""
+
+KUBEADM_CONFIG, CLUSTER_CONFIGURATION = (
+    "kube-system/ConfigMap/kubeadm-config",
+    "ClusterConfiguration",
+)
+MIN_READY_SECONDS = 10
+"""The minReadySeconds that pawl sets for kube-proxy's rolling update. kube-proxy has no readiness
+probe. Without this delay, the next pod would be replaced before a load balancer that checks port
+10256 has found the previous node healthy again."""
+
+
+def closest(outputs: Sequence[Objects], live: Objects) -> Objects:
+    """Return the output of the kubeadm that most likely wrote the live objects, or the first of
+    several. No object records that version, and a manual upgrade may have skipped an add-on."""
+
+    def distance(output: Objects) -> int:
+        return sum(len(object_diff(output.get(name), found)) for name, found in live.items())
+
+    return min(outputs, key=distance)
+
+
+def upgraded(subject: str, base: Json | None, live: Json, new: Json) -> tuple[Json, list[str]]:
+    """Return an object with kubeadm's and the operator's changes, and the fields that conflict.
+
+    Args:
+        subject: The object's name.
+        base: The output of the old kubeadm, if it has the object.
+        live: The object in the cluster.
+        new: The output of the new kubeadm.
+    """
+    old, new = deepcopy(base or new), deepcopy(new)
+    if subject == KUBEADM_CONFIG:  # The new kubeadm's text is a conversion of the live one.
+        old["data"][CLUSTER_CONFIGURATION] = live["data"][CLUSTER_CONFIGURATION]
+    if subject in KUBEADM_ADD_ONS:
+        was, will_be = main_container(old), main_container(new)
+        running = main_container(live, will_be["name"])
+        will_be["image"] = _upgraded_image(was["image"], running["image"], will_be["image"])
+        was["image"] = running["image"]
+        was["name"] = will_be["name"] = running["name"]
+    merged, conflicts = merge(old, live, new)
+    if subject == KUBE_PROXY:
+        seconds = max(MIN_READY_SECONDS, merged["spec"].get("minReadySeconds", 0))
+        merged = merged | {"spec": merged["spec"] | {"minReadySeconds": seconds}}
+    return merged, conflicts
+
+
+def _upgraded_image(base: str, live: str, new: str) -> str:
+    """Return the new version from the repository that the operator has chosen, if any."""
+    (default, default_tag), (own, own_tag), (next_default, tag) = map(split_tag, (base, live, new))
+    if own == default or registry_of(live) == FROZEN_REGISTRY:
+        own = next_default
+    elif default_tag.startswith("v") and own_tag[:1].isdigit():  # as on Docker Hub
+        tag = tag.removeprefix("v")
+    return live if split_tag(live) == (own, tag) else f"{own}:{tag}"  # A digest pins one version.
+
+
+def main_container(workload: Json, name: str = "") -> Json:
+    """Return the container with this name, or else the first one."""
+    containers: list[Json] = workload["spec"]["template"]["spec"]["containers"]
+    return next((each for each in containers if each["name"] == name), containers[0])
+
+
+def reverted(live: Objects, update: ObjectUpdate) -> dict[str, Json | None]:
+    """Return the live objects without the changes of an update. Fields that were changed since keep
+    their value, and objects that the update has created stay."""
+    result = dict(live)
+    for subject, after in update.after.items():
+        before, found = update.before.get(subject), live.get(subject)
+        if before and found:
+            if subject == KUBE_PROXY:  # The rollback's own rolling update needs the delay too.
+                seconds = {"minReadySeconds": after["spec"].get("minReadySeconds")}
+                before = before | {"spec": before["spec"] | seconds}
+            result[subject], _ = merge(after, found, before)
+    return result
+
+
+def announced(update: ObjectUpdate) -> list[AnnouncedChange]:
+    """Return the diff of each object that an update changes."""
+    return [
+        AnnouncedChange(step=update.step, kind="object", subject=subject, diff=diff)
+        for subject, after in update.after.items()
+        if (diff := object_diff(update.before.get(subject), after))
+    ]
+
+
+def unannounced(
+    update: ObjectUpdate, planned: Mapping[str, Sequence[str]]
+) -> Iterator[UnannouncedChange]:
+    """Yield the parts of an update that are not in the `planned` diffs of its step."""
+    for change in announced(update):
+        if lines := [line for line in change.diff if line not in planned.get(change.subject, ())]:
+            yield UnannouncedChange(subject=change.subject, diff=tuple(lines))
+
+
+def conflict_findings(update: ObjectUpdate) -> Iterator[Finding]:
+    """Yield a finding for each object in which kubeadm and the operator change the same field."""
+    for subject, fields in update.conflicts.items():
+        message = (
+            f"you have changed {', '.join(fields)}, which kubeadm {update.version} changes too."
+        )
+        yield finding(Code.OBJECT_CONFLICT, subject, message)

@@ -1,0 +1,63 @@
+"""Check the changes to kubeadm's objects against the plan, before and after they are made."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pawl.core.engine.context import Context
+from pawl.core.model.changes import ObjectUpdate
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.plan import Step
+from pawl.core.planning.kubeadm import control_plane_hosts
+from pawl.core.rules import kubeadm_objects, versions
+
+
+async def preview(ctx: Context, steps: Sequence[Step]) -> list[ObjectUpdate]:
+    """Return what these steps will do to kubeadm's objects.
+
+    Raises:
+        StepFailed: The result is unknown, or has a conflict that the plan does not accept.
+    """
+    if ctx.ports.kubeadm is None:
+        return []
+    try:
+        updates = await ctx.ports.kubeadm.preview(ctx.plan, steps, control_plane_hosts(ctx.state))
+    except StepFailed as error:
+        if isinstance(error, Temporary | Unreachable):
+            raise
+        raise StepFailed(f"{str(error).rstrip('.')}. Fix that, then run `pawl run`.") from error
+    for update in updates:
+        for conflict in kubeadm_objects.conflict_findings(update):
+            if not ctx.accepts(conflict):
+                raise StepFailed(f"{conflict.sentence()} {_new_plan(ctx)}")
+    return updates
+
+
+def require_announced(ctx: Context, updates: Sequence[ObjectUpdate]) -> None:
+    """Raise `StepFailed` if the updates exceed the plan's diffs, and nothing has changed yet.
+
+    A run that has lost its journal stages again, although the cluster has moved on.
+    """
+    if versions.running(ctx.state) == ctx.plan.source.versions and _has_diffs(ctx, updates):
+        for update in updates:
+            for change in kubeadm_objects.unannounced(update, ctx.plan.changes_of(update.step)):
+                raise StepFailed(
+                    f"{change.subject} would change in a way that the plan does not announce: "
+                    f"{'; '.join(line.strip() for line in change.diff[:3])}. {_new_plan(ctx)}"
+                )
+
+
+def report_unannounced(ctx: Context, update: ObjectUpdate) -> None:
+    """Report the parts of a completed update that exceed the plan's diffs."""
+    if _has_diffs(ctx, [update]):
+        for change in kubeadm_objects.unannounced(update, ctx.plan.changes_of(update.step)):
+            ctx.report_change(change)
+
+
+def _has_diffs(ctx: Context, updates: Sequence[ObjectUpdate]) -> bool:
+    """Return whether kubeadm could run when the plan was made."""
+    return any(ctx.plan.changes_of(update.step) for update in updates)
+
+
+def _new_plan(ctx: Context) -> str:
+    return f"Run `pawl runs abort`, then `{ctx.plan.target.command}`."
