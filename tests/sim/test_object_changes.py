@@ -27,6 +27,7 @@ def prepare(drill: Drill, *, ttl: int = 60, conflicts: tuple[str, ...] = ()) -> 
 
 def small_drill() -> Drill:
     drill = Drill(workers=1)
+    drill.settings.setdefault("policy", {})["approvals"] = ["plan"]
     prepare(drill)
     return drill
 
@@ -68,7 +69,8 @@ async def test_staging_stops_before_the_first_change_if_the_result_differs() -> 
     assert "+ data.ttl: 90" in " ".join(drill.out.split())
     assert {change.verb for change in drill.world.changes} <= {"stage"}
     assert await drill.pawl("runs abort") == 0
-    await drill.upgrade()
+    await approve(drill)
+    assert await drill.pawl("run") == 0
 
 
 @virtual

@@ -6,11 +6,11 @@ from msgspec.structs import replace
 
 from pawl.app.cluster import Cluster
 from pawl.app.planning.late_findings import with_findings
+from pawl.core.formats import kubeadm_objects
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, SkippedCheck
 from pawl.core.planning.kubeadm import control_plane_hosts
-from pawl.core.rules import kubeadm_objects
 
 
 async def with_object_changes(cluster: Cluster, plan: Plan, state: ClusterState) -> Plan:

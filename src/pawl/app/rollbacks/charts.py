@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from pawl.app.check.release_data import release_data_for
 from pawl.app.cluster import Cluster
 from pawl.app.planning.helm_charts import with_api_changes
-from pawl.app.rollbacks.readiness import with_findings
+from pawl.app.planning.late_findings import with_findings
 from pawl.core.model.actions import InstallAddOn
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.charts import ChartPreview, PlannedChart

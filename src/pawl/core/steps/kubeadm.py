@@ -11,6 +11,7 @@ import anyio
 from pawl.core.engine import gate
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Context
+from pawl.core.formats.kubeadm_objects import main_container
 from pawl.core.model.actions import (
     MigrateKubeletConfig,
     StageBinaries,
@@ -30,7 +31,6 @@ from pawl.core.model.rollout import ETCD_STAGING
 from pawl.core.model.version import Minor, Version
 from pawl.core.ports.hosts import Kubeadm, KubeadmPart
 from pawl.core.rules.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
-from pawl.core.rules.kubeadm_objects import main_container
 from pawl.core.steps import component, kubeadm_objects, staging
 from pawl.core.steps.executors import performs
 from pawl.core.steps.node_checks import is_registered

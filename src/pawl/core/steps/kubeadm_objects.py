@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pawl.core.engine.context import Context
+from pawl.core.formats import kubeadm_objects
 from pawl.core.model.changes import ObjectUpdate
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.plan import Step
 from pawl.core.planning.kubeadm import control_plane_hosts
-from pawl.core.rules import kubeadm_objects, versions
+from pawl.core.rules import versions
 
 
 async def preview(ctx: Context, steps: Sequence[Step]) -> list[ObjectUpdate]:

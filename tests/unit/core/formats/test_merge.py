@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
+from pawl.core.formats.kubeadm_objects import main_container, upgraded
 from pawl.core.formats.merge import merge
 from pawl.core.model.version import Version
 from pawl.core.release_data import corefile
 from pawl.core.rules import coredns
-from pawl.core.rules.kubeadm_objects import main_container, upgraded
 
 A, B, C = ({"key": name} for name in "abc")
 

@@ -10,6 +10,7 @@ from pawl.core.adapters.kube import kubeadm_config
 from pawl.core.documents.trees import Unparsable
 from pawl.core.documents.values import first_mapping
 from pawl.core.formats.diffs import Json, comparable
+from pawl.core.formats.kubeadm_objects import CLUSTER_CONFIGURATION, KUBEADM_CONFIG, Objects
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.version import Minor
@@ -19,7 +20,6 @@ from pawl.core.model.version_table import (
     KUBEADM_UPGRADE_PHASES_SINCE,
 )
 from pawl.core.ports.hosts import KubeadmPart
-from pawl.core.rules.kubeadm_objects import CLUSTER_CONFIGURATION, KUBEADM_CONFIG, Objects
 
 CONFIG_FILE = "kubeadm.conf"
 """The name of the file for `kubeadm --config`. Its extension keeps kubeadm from mistaking it for a

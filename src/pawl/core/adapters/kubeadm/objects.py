@@ -12,13 +12,13 @@ from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.adapters.kube.client import CONFLICT_ATTEMPTS, KubeBusy, KubeClient, KubeRefused
 from pawl.core.adapters.kube.paths import object_path, segment
 from pawl.core.formats.diffs import Json, comparable, object_diff
+from pawl.core.formats.kubeadm_objects import KUBEADM_CONFIG, Objects
 from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.version import Version
-from pawl.core.rules.kubeadm_objects import KUBEADM_CONFIG, Objects
 
 SAVED_UPDATES = 8
 """The number of upgrades whose objects a host keeps."""

@@ -10,7 +10,9 @@ from pawl.core.adapters.kube import kubeadm_config
 from pawl.core.adapters.kube.client import KubeBusy, KubeClient, KubeRefused
 from pawl.core.adapters.kubeadm import commands, objects
 from pawl.core.adapters.kubeadm.rendering import Renderer
+from pawl.core.formats import kubeadm_objects
 from pawl.core.formats.diffs import Json, object_diff
+from pawl.core.formats.kubeadm_objects import CLUSTER_CONFIGURATION, KUBEADM_CONFIG, Objects
 from pawl.core.model.actions import SetAddOnImages, SyncKubeadmConfig, UpgradeAddOns
 from pawl.core.model.changes import ObjectUpdate
 from pawl.core.model.errors import StepFailed
@@ -18,8 +20,6 @@ from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.ports.hosts import KubeadmPart
-from pawl.core.rules import kubeadm_objects as rules
-from pawl.core.rules.kubeadm_objects import CLUSTER_CONFIGURATION, KUBEADM_CONFIG, Objects
 
 
 @dataclass
@@ -71,14 +71,14 @@ class Preview:
         inputs = await self._read(commands.CONFIG_MAPS)
         older, new = await self.renderer.outputs(step.action.host, part, version, inputs)
         live = await self._read(new)
-        base = rules.closest([*older, new], live)
-        after, conflicts = {}, {}
+        base = kubeadm_objects.closest([*older, new], live)
+        after, conflicts = dict[str, Json](), dict[str, tuple[str, ...]]()
         for subject, content in new.items():
             old = base.get(subject)
             if found := live[subject]:
                 if old and old != content:  # Otherwise a default would count as the operator's.
                     old, content = await objects.with_defaults(self.client, subject, old, content)
-                merged, fields = rules.upgraded(subject, old, found, content)
+                merged, fields = kubeadm_objects.upgraded(subject, old, found, content)
                 after[subject] = await self._validated(subject, found, merged)
                 conflicts |= {subject: tuple(fields)} if fields else {}
             elif old is None or part == "apply":  # `kubeadm upgrade apply` creates it again.
@@ -92,7 +92,7 @@ class Preview:
             step.action.host, "apply", interrupted.version, inputs
         )
         update = ObjectUpdate(before=interrupted.before, after=written)
-        return rules.reverted(await self._read(written), update)
+        return kubeadm_objects.reverted(await self._read(written), update)
 
     async def _validated(self, subject: str, live: Json, merged: Json) -> Json:
         if not object_diff(live, merged):
@@ -115,7 +115,7 @@ class Preview:
         live = await self._read({subject, *(name for update in newer for name in update.after)})
         result = live
         for update in newer:
-            result = rules.reverted(result, update)
+            result = kubeadm_objects.reverted(result, update)
         return live, {name: deepcopy(found) for name, found in sorted(result.items()) if found}
 
     async def _revert_add_on(self, step: Step, action: SetAddOnImages) -> ObjectUpdate:

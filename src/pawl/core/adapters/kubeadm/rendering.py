@@ -18,13 +18,13 @@ from pawl.core.adapters import confine
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.adapters.kubeadm import commands
 from pawl.core.formats.diffs import Json
+from pawl.core.formats.kubeadm_objects import Objects
 from pawl.core.kubeconfig.private_files import deleted_if_killed
 from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
 from pawl.core.model.errors import ArtifactError, StepFailed, Unreachable
 from pawl.core.model.version import Version, parse_reported_version
 from pawl.core.ports.artifacts import Artifacts
 from pawl.core.ports.hosts import KubeadmPart
-from pawl.core.rules.kubeadm_objects import Objects
 
 DRY_RUN_SECONDS = 60.0
 """The timeout for one dry run, which takes 0.1 to 0.6 s on an idle core."""

@@ -12,11 +12,11 @@ import pytest
 
 from pawl.core.adapters.kube.client import KubeRefused
 from pawl.core.formats.diffs import comparable, object_diff
+from pawl.core.formats.kubeadm_objects import KUBEADM_CONFIG, announced, main_container
 from pawl.core.model.actions import SetAddOnImages, SyncKubeadmConfig
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.rules.coredns import WORKLOAD as COREDNS
-from pawl.core.rules.kubeadm_objects import KUBEADM_CONFIG, announced, main_container
 from support.kube_apiserver import Api, api_server
 from support.kubeadm_node import HOST, Json, Node, kubeadm_node, path_of, upgrade_steps
 from support.sampling import full
