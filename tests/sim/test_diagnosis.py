@@ -10,6 +10,7 @@ import pytest
 from pawl.core.rules.diagnosis import can_version_help, describe, diagnose
 from support.sim.drill import API, CONTROL_PLANE, Drill
 from support.sim.harness import virtual
+from support.sim.recovery import small_drill
 from support.sim.settings import NEW, OLD
 
 POLICY, PEER_KEY = "/etc/kubernetes/audit/policy.yaml", "/etc/kubernetes/pki/etcd/peer.key"
@@ -210,3 +211,16 @@ async def test_rollback_does_not_warn_about_the_release_that_it_leaves() -> None
     d = Drill(kubernetes=NEW, workers=1)
     assert await d.pawl(f"rollback --to {OLD}") == 0
     assert re.findall(r"PAWL-K011 +Kubernetes (\S+):", d.out) == [OLD]
+
+
+@pytest.mark.parametrize("direction", ["rollback", "upgrade"])
+@virtual
+async def test_status_leads_out_of_a_rollback_that_was_begun_by_hand(direction: str) -> None:
+    drill = await small_drill(workers=1)
+    drill.cluster.run_component(drill.world.hosts["cp-1"], API, OLD)
+    await drill.wait(600)
+    drill.world.violations.clear()
+    await drill.pawl("status")
+    (line,) = re.findall(rf"`pawl ({direction} [^`]+)`", " ".join(drill.out.split()))
+    assert await drill.pawl(f"{line} --yes") == 0
+    assert len({*drill.versions(API), *drill.versions("kubelet")}) == 1

@@ -23,6 +23,7 @@ from pawl.core.model.similar_findings import merge_unread
 from pawl.core.planning.early_emulation import next_steps
 from pawl.core.rules import diagnosis, health, skew
 from pawl.core.rules.access_gaps import access_gaps
+from pawl.core.rules.versions import skew_remedy
 from pawl.output.paragraph import Paragraph
 
 DAY = 86400.0
@@ -95,8 +96,10 @@ def problems(
     if early := skew.nodes_ahead_of_emulation(state):
         problem_text = "newer than the emulated version, which the version skew policy forbids"
         yield f"node {abbreviate(early)}", f"{problem_text}. {next_steps(state)}"
-    else:
-        yield from (("version skew", text) for text in skew.skew_violations(state, grouped=True))
+    elif violations := skew.skew_violations(state, grouped=True):
+        # A cause in the diagnosis has its own advice, which comes first.
+        advice = () if causes else (skew_remedy(state),)
+        yield from (("version skew", text) for text in (*violations, *advice))
     for n in state.nodes:
         if not n.ready and (n.host, "kubelet") not in diagnosed:
             yield f"node {n.name}", "not Ready"

@@ -122,14 +122,17 @@ def missing_audit_policy(cluster: Cluster, pawl: Pawl) -> None:
 
 
 def backup_manifest(cluster: Cluster, pawl: Pawl) -> None:
-    """An operator has begun a rollback by hand, and has left a backup beside the manifest."""
+    """An operator has begun a rollback by hand, and has left a backup beside the manifest.
+
+    The incident ends when the edit takes effect. The new scheduler beside the old API server stays
+    unready.
+    """
     with without_lost_writes(cluster):
         cluster.ssh("cp-1", f"cp {MANIFEST} {MANIFEST}.bak && sed -i s/v{NEW}/v{OLD}/ {MANIFEST}")
         refused = at_terminal(pawl, "rollback", "--to", OLD)
         with timing(edit=lambda: sorted(served_versions(cluster)) == [OLD, NEW, NEW]):
             text = diagnosis(pawl)
             cluster.ssh("cp-1", first_command(text))
-        wait_until_healthy(cluster.lab)
     assert refused.exit_code == 2
     assert len(refused.lines) <= MAX_LINES
     for output in (text, refused.text):

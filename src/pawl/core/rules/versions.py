@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller, EtcdMember, Node
+from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.model.version import Version
 
 
@@ -45,3 +46,19 @@ def running(state: ClusterState) -> dict[str, tuple[str, ...]]:
     for component, version in sorted((c, v) for c, v in reported if v):
         found.setdefault(component, set()).add(version)
     return {c: tuple(sorted(v, key=Version.parse)) for c, v in found.items()}
+
+
+def skew_remedy(state: ClusterState) -> str:
+    """Return the commands that bring all Kubernetes components to the same release."""
+    versions = running(state)
+    releases = [Version.parse(v) for c in (*CONTROL_PLANE, *WORKER) for v in versions.get(c, ())]
+    servers = [Version.parse(v) for v in versions.get("kube-apiserver", ())]
+    policy = "See https://kubernetes.io/releases/version-skew-policy/."
+    if not servers:
+        return f"Resolve it first. {policy}"
+    if (newest := max(releases).minor_line) > min(servers).minor_line:
+        return (
+            f"Run `pawl rollback --to {min(servers)}` to revert the newer components, or finish "
+            f"their upgrade with `pawl upgrade --to {newest}`. {policy}"
+        )
+    return f"Run `pawl upgrade --to {max(servers)}` first. {policy}"

@@ -11,12 +11,11 @@ from pawl.core.model.facts import flags, stacked
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.flags import parse_bool
 from pawl.core.model.findings import Code, Finding, Subject, finding
-from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.model.version import Version, minor_of
 from pawl.core.model.version_table import EMULATION_FLOOR
 from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules import health, interrupted, skew
-from pawl.core.rules.versions import running
+from pawl.core.rules.versions import skew_remedy
 
 
 def _etcd_goes_first(facts: Facts) -> bool:
@@ -131,25 +130,9 @@ def skew_now(facts: Facts) -> Iterator[Finding]:
             violation,
             "No action is required: this plan resolves the violation."
             if resolved
-            else _skew_remedy(facts.state),
+            else skew_remedy(facts.state),
             warn=resolved,
         )
-
-
-def _skew_remedy(state: ClusterState) -> str:
-    """Return the commands that bring all Kubernetes components to the same release."""
-    versions = running(state)
-    releases = [Version.parse(v) for c in (*CONTROL_PLANE, *WORKER) for v in versions.get(c, ())]
-    server = max(map(Version.parse, versions.get("kube-apiserver", ())), default=None)
-    policy = "See https://kubernetes.io/releases/version-skew-policy/."
-    if server is None:
-        return f"Resolve it first. {policy}"
-    if (newest := max(releases).minor_line) > server.minor_line:
-        return (
-            f"Run `pawl rollback --to {server}` to revert the newer components, or finish their "
-            f"upgrade with `pawl upgrade --to {newest}`. {policy}"
-        )
-    return f"Run `pawl upgrade --to {server}` first. {policy}"
 
 
 def _upgraded(facts: Facts) -> ClusterState:
