@@ -33,6 +33,8 @@ done
 def attempts(cluster: Cluster, host: str, component: str) -> int:
     """Return the kubelet's restart count for the newest container of a static pod."""
     listed = json.loads(cluster.ssh(host, f"crictl ps -a --name {component} -o json"))
+    if not listed["containers"]:  # The kubelet is replacing the pod.
+        return 0
     return int(max(listed["containers"], key=lambda c: c["createdAt"])["metadata"]["attempt"])
 
 
