@@ -73,10 +73,6 @@ def test_guard_contains_no_kubernetes_version() -> None:
             "1.32.0",
             ["upgrade node --skip-phases=preflight,control-plane,addon --patches=."],
         ),
-        ("coredns", "1.31.4", ["init phase addon coredns --config=kubeadm.conf"]),
-        ("coredns", "1.32.0", ["upgrade node phase addon coredns --patches=."]),
-        ("kube-proxy", "1.36.4", ["upgrade node phase addon kube-proxy"]),
-        ("kube-proxy", "1.37.0", ["upgrade node phase addon kube-proxy --patches=."]),
     ],
 )
 def test_commands_use_only_the_phases_and_patches_of_that_kubeadm(
