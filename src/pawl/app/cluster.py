@@ -14,6 +14,7 @@ from typing import Protocol
 from pawl.app.check.plan_evidence import PreflightCluster
 from pawl.check.ports.scan import ObjectSource
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.findings import Finding
 from pawl.core.ports.journal import OwnPlans
 from pawl.core.ports.lock import LocalLock
 from pawl.core.verify.checks.pack_runner import PackRunner
@@ -30,6 +31,10 @@ class Cluster(PreflightCluster, Protocol):
 
     def object_source(self, state: ClusterState, host: str) -> ObjectSource:
         """Return a reader of the objects that the API server on `host` serves."""
+        ...
+
+    def unmatched_names(self, state: ClusterState) -> tuple[Finding, ...]:
+        """Return a warning for each configured file, program or name that this machine lacks."""
         ...
 
     def sandbox_blocker(self) -> str | None:

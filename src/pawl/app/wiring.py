@@ -8,7 +8,7 @@ does not import the SSH library. Leaving the context closes all open connections
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any, TypeVar
@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 from pawl.app.session.complete import Session
 from pawl.app.session.journal_fallback import JournalFallback
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.settings.config import Config
 
 T = TypeVar("T")
 
@@ -26,6 +27,7 @@ async def open_session(
     *,
     offline: bool = False,
     fallback: JournalFallback | None = None,
+    load: Callable[..., Config] | None = None,
 ) -> AsyncIterator[Session]:
     """Load a pawl.yaml and yield a session for the cluster that it describes.
 
@@ -34,6 +36,7 @@ async def open_session(
         offline: Skip the checks of credential files. Use this for commands that need only the
             journal, so that a missing key cannot block `pawl runs pause`.
         fallback: Replaces the journal if it fails. Never pass it for a session that starts a run.
+        load: Replaces `load_config`.
 
     Raises:
         ConfigError: The configuration is invalid. The error lists every problem.
@@ -42,7 +45,7 @@ async def open_session(
     from pawl.core.adapters.config.schedule_file import ScheduleFile
 
     found = find_config(path)
-    config = load_config(found, offline=offline)
+    config = (load or load_config)(found, offline=offline)
     async with AsyncExitStack() as stack:
         files = ScheduleFile(config, found)
         if config.simulator is None:
@@ -55,10 +58,11 @@ async def open_session(
 
 def run_in_loop(main: Coroutine[Any, Any, T], path: Path | str | None = None) -> T:
     """Run a coroutine like `asyncio.run`, in virtual time if pawl.yaml selects the simulator."""
-    from pawl.core.adapters.config import find_config, load_config
+    from pawl.core.adapters.config import find_config
+    from pawl.core.adapters.config.essentials import load_essential_config
 
     try:
-        simulator = load_config(find_config(path), offline=True).simulator
+        simulator = load_essential_config(find_config(path), offline=True).simulator
     except ConfigError:  # the coroutine reports this if it needs the file
         simulator = None
     if simulator is None:

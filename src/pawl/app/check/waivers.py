@@ -32,8 +32,12 @@ class WaiverSet(NamedTuple):
         return tuple(w for w in self.by_code if w.code in Code.having(Trait.INVENTORY))
 
 
-def load(default: Path | str, given: Path | None = None) -> WaiverSet:
+def load(
+    default: Path | str, given: Path | None = None, *, skip_unknown: bool = False
+) -> WaiverSet:
     """Load the waivers file `given`, which must exist, or else `default`, which is optional.
+
+    `skip_unknown` omits the waivers of unknown findings and rules, which must not block a rollback.
 
     Raises:
         ConfigError: Lists all invalid entries.
@@ -43,7 +47,7 @@ def load(default: Path | str, given: Path | None = None) -> WaiverSet:
         return WaiverSet()
     from pawl.core.adapters.yaml_file import read
 
-    found = waivers.decode(read(path), str(path), set(Code), RULES)
+    found = waivers.decode(read(path), str(path), set(Code), RULES, skip_unknown=skip_unknown)
     return WaiverSet(tuple(w for w in found if w.code), tuple(w for w in found if w.rule))
 
 
@@ -64,7 +68,7 @@ def add(path: Path, added: Sequence[waivers.Waiver], today: str) -> None:
         raise ConfigError("pawl check waive", problems) from error
     if (expires := min(waiver.expires for waiver in added)) < today:
         raise ConfigError("pawl check waive", [f"--expires {expires} is in the past"])
-    existing = load(path).by_code
+    existing = load(path, skip_unknown=True).by_code
     for waiver, entry in entries.items():
         if waiver not in existing:
             append_entry(path, "waivers", entry, allow_bare_list=True)

@@ -168,6 +168,7 @@ async def _plan_upgrade(
         findings=(
             *upgrade.findings,
             *fault_findings(cluster),
+            *cluster.unmatched_names(state),
             *await earlier_attempts(cluster, upgrade),
         ),
         skipped_checks=(*upgrade.skipped_checks, *filter(None, gaps)),

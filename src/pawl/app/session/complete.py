@@ -39,7 +39,7 @@ class Session(ApiSession):
     def waivers(self) -> tuple[Waiver, ...]:
         from pawl.app.check.waivers import load as load_waivers
 
-        return load_waivers(self.config.findings.waivers).by_code
+        return load_waivers(self.config.findings.waivers, skip_unknown=True).by_code
 
     @cached_property
     def measuring(self) -> MetricsWiring:
@@ -109,6 +109,11 @@ class Session(ApiSession):
         from pawl.app.rollbacks.readiness import check_again
 
         return await check_again(self, plan, state, rehearse=rehearse)
+
+    def unmatched_names(self, state: ClusterState) -> tuple[Finding, ...]:
+        from pawl.app.check.references import local_findings
+
+        return tuple(dict.fromkeys(local_findings(self.config, self.path, state.hosts)))
 
     def sandbox_blocker(self) -> str | None:
         from pawl.rehearsal.launcher import sandbox_blocker

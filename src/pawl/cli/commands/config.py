@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from typing import Annotated
 
 from cyclopts import App
@@ -16,6 +17,8 @@ from pawl.core.adapters.user_classes import load_class
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.plural import counted
 from pawl.core.model.settings.artifacts import SOURCES
+from pawl.core.model.settings.config import Config
+from pawl.output.wrapping import print_error
 
 app = App(name="config", help="Validate pawl.yaml, or print its schema.")
 add_subcommands(app)
@@ -42,6 +45,7 @@ async def check(*, hosts: Annotated[bool, SWITCH] = False, config: ConfigFile = 
     loaded = load_config(path)
     for name in sorted(set(loaded.artifacts.sources) - set(SOURCES)):
         load_class("artifacts.sources", name)
+    _print_unmatched_names(loaded, path)
     groups = counted(len(loaded.groups), "machine group")
     if not loaded.hosts:
         print(f"{path}: valid; cluster {loaded.cluster}, no hosts, {groups}")
@@ -62,6 +66,17 @@ async def check(*, hosts: Annotated[bool, SWITCH] = False, config: ConfigFile = 
     if loaded.workers.from_api:
         print("the workers from the API are not included; `pawl status` connects to them")
     return 0
+
+
+def _print_unmatched_names(config: Config, path: Path) -> None:
+    from pawl.app.check.references import local_findings
+    from pawl.core.preflight.checks.references import cluster_rules, unmatched
+
+    found = list(local_findings(config, path))
+    if not config.workers.from_api:  # Otherwise, only the cluster has the names of the pools.
+        found += unmatched(config, cluster_rules(config, ()))
+    for each in dict.fromkeys(found):
+        print_error(f"Warning: {each.sentence()}")
 
 
 @app.command

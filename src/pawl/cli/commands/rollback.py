@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
+from functools import partial
 from typing import Annotated
 
 from cyclopts import Parameter
@@ -14,6 +15,7 @@ from pawl.app.reporting.report import report_on
 from pawl.app.rollback import run_rollback
 from pawl.app.rollback_selection import RollbackSelection, find_rollback
 from pawl.app.rollbacks.restore import Restore
+from pawl.app.rollbacks.settings import load_rollback_config
 from pawl.app.runs.earlier_runs import unaccepted_failure
 from pawl.app.snapshots import etcd_restore
 from pawl.cli import exit_codes
@@ -34,6 +36,7 @@ from pawl.core.planning import overview, render
 from pawl.core.planning.rollback import manual_restore
 from pawl.core.report.verdict import describe_kind
 from pawl.output.artifact_progress import ProgressLines
+from pawl.output.wrapping import print_error
 
 
 async def rollback(
@@ -108,7 +111,8 @@ async def rollback(
         emulate=emulate,
     )
     journal = OptionalJournal()
-    async with wiring.open_session(config, fallback=None if yes else journal) as session:
+    load = partial(load_rollback_config, lambda problem: print_error(f"Warning: {problem}"))
+    async with wiring.open_session(config, fallback=None if yes else journal, load=load) as session:
         with ProgressLines() as lines:
             selection = await find_rollback(session, request, lines, is_preview=not yes)
         rollback_plan, command = selection.plan, selection.request.command

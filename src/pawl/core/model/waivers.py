@@ -116,7 +116,12 @@ F = TypeVar("F", bound=Waivable)
 
 
 def decode(
-    data: object, where: str, codes: Collection[str] = (), rules: Collection[str] = ()
+    data: object,
+    where: str,
+    codes: Collection[str] = (),
+    rules: Collection[str] = (),
+    *,
+    skip_unknown: bool = False,
 ) -> tuple[Waiver, ...]:
     """Return the waivers from a parsed document of the form {"waivers": [...]}.
 
@@ -125,6 +130,7 @@ def decode(
         where: The name of the file, for error messages.
         codes: The valid finding codes.
         rules: The valid lint and scan rules.
+        skip_unknown: Whether to omit the entries for other codes and rules, instead of failing.
 
     Raises:
         ConfigError: Lists all invalid entries.
@@ -148,6 +154,10 @@ def decode(
             continue
         if bool(waiver.code) == bool(waiver.rule):
             problems.append(f"waiver {number}: set either `code` or `rule`")
+        elif skip_unknown and (
+            _rule_error(waiver, rules) if waiver.rule else waiver.code not in codes
+        ):
+            continue
         elif problem := _code_error(waiver, codes) if waiver.code else _rule_error(waiver, rules):
             problems.append(f"waiver {number}: {problem}")
         if not waiver.owner.strip() or not waiver.reason.strip():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from pathlib import Path
 from typing import Any
 
@@ -17,18 +18,23 @@ from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.checks import effective_checks
 
 
-def load_config(path: Path, *, offline: bool = False) -> Config:
+def load_config(path: Path, *, offline: bool = False, omitted: Collection[str] = ()) -> Config:
     """Load and validate a pawl.yaml, and hide the cluster's existing secret files from Git.
 
     Args:
         path: The configuration file.
         offline: Skip the credential and DNS checks, for commands that do not contact the cluster.
+        omitted: Settings to treat as absent, such as "metrics" or "policy.packs".
 
     Raises:
         ConfigError: The file is invalid. All errors are reported together.
     """
     with invalid_values_as_errors(path):
-        config = parse_config(read(path, Config), path, offline=offline)
+        data = read(path, Config)
+        for setting in omitted:
+            parent, _, key = setting.rpartition(".")
+            (data[parent] if parent else data).pop(key, None)
+        config = parse_config(data, path, offline=offline)
         check_name(config, path)
     ignore_existing(config, path)
     return config

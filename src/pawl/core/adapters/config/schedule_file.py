@@ -7,7 +7,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from pawl.core import user_files
-from pawl.core.adapters.config.load import load_config
+from pawl.core.adapters.config.essentials import load_essential_config
 from pawl.core.model.settings.config import Config
 
 
@@ -28,7 +28,7 @@ class ScheduleFile:
         """
         if (text := user_files.read_if_possible(self._path)) == self._text:
             return config
-        found = load_config(self._path, offline=True).policy.schedule
+        found = load_essential_config(self._path, offline=True).policy.schedule
         known, self._schedule, self._text = self._schedule, found, text
         if found == known:
             return config

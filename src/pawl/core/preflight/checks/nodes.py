@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pawl.core.drain.planning.forecast import nodes_to_drain
 from pawl.core.drain.planning.scenario import is_only_node
 from pawl.core.model.facts import machines
-from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, PRESSURE
+from pawl.core.model.facts.cluster import PRESSURE
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.settings.config import Config
@@ -76,19 +76,6 @@ def versions(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 Code.NODE_VERSION_UNKNOWN, f"node {n.name}", "does not report its kubelet version."
             )
-
-
-@check(Exempt.CAN_WAIT)
-def pool_limits(facts: Facts) -> Iterator[Finding]:
-    """Report per-pool limits that have no effect, for example because of a misspelled name."""
-    pools = {h.node_pool for h in facts.state.hosts if "worker" in h.roles} - {CONTROL_PLANE_POOL}
-    for name in sorted(facts.config.policy.limits.pools.keys() - pools):
-        yield finding(
-            Code.POOL_UNKNOWN,
-            f"policy.limits.pools.{name}",
-            "has no effect, because no worker is in that pool.",
-            f"Use the name of a worker pool: {', '.join(sorted(pools)) or 'none exists'}.",
-        )
 
 
 @check(Exempt.IN_PLANNER)

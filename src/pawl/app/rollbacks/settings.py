@@ -1,0 +1,40 @@
+"""Load the configuration of a rollback, which no optional setting or file may block."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from pawl.app.check.inventory import load_ownership
+from pawl.app.check.release_data import load_addon_table, release_data_for
+from pawl.core.adapters.config.essentials import load_essential_config
+from pawl.core.adapters.prometheus.rulefiles import load_rules
+from pawl.core.model.errors import ConfigError
+from pawl.core.model.settings.config import Config
+from pawl.core.model.text import single_line
+
+
+def load_rollback_config(warn: Callable[[str], None], path: Path, *, offline: bool) -> Config:
+    """Load a pawl.yaml, and omit each optional setting that is invalid or names an invalid file."""
+    config = load_essential_config(path, offline=offline, warn=warn)
+
+    def is_broken(setting: str, load: Callable[[], object]) -> bool:
+        try:
+            load()
+        except ConfigError as error:
+            warn(f"pawl ignores `{setting}`, which has an error: {single_line(str(error))}")
+            return True
+        return False
+
+    findings, metrics = config.findings, config.metrics
+    if is_broken("findings.corrections", lambda: release_data_for(config)):
+        findings = replace(findings, corrections="")
+    if findings.addons and is_broken("findings.addons", lambda: load_addon_table(findings.addons)):
+        findings = replace(findings, addons=())
+    if is_broken("findings.owners", lambda: load_ownership(config.findings.owners)):
+        findings = replace(findings, owners="")
+    if metrics and is_broken("metrics", lambda: load_rules(metrics.rules)):
+        return replace(config, findings=findings, metrics=None)
+    return replace(config, findings=findings)
