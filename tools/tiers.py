@@ -348,6 +348,13 @@ SHARDS = {
         suites=(Suite("conformance", _REAL_SOFTWARE),),
         artifacts="runtimes",
     ),
+    "debian-testing": Tier(
+        "The tests of the host scripts on Debian testing, with Rust coreutils, sudo-rs and bash "
+        "as `sh`",
+        suites=(Suite("host scripts", ("tests/slow/test_debian_testing.py",)),),
+        artifacts="cluster",
+        newest=False,
+    ),
     "faults": Tier(
         "The fault suites with the newest releases",
         exclusive_labs=_labs("faults_control_plane"),

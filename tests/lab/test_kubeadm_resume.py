@@ -14,6 +14,7 @@ from lab.cluster import Lab
 from lab.kubeadm import registry
 from lab.kubeadm.mirror import ROOT
 from lab.kubeadm.releases import default_etcd
+from support import hardening
 from support.lab.campaign import checker
 from support.lab.campaign.runner import lab_clients
 from support.lab.campaign.schedule import HOSTS
@@ -23,14 +24,15 @@ from support.lab.fault_injection import Cluster, upgrade_order
 from support.lab.health import wait_until_healthy
 from support.lab.journal_checks import may_fail
 from support.lab.kubeadm import PROBES, assert_killed_upgrade_resumes, images
-from support.lab.machines import LabMaker
+from support.lab.machines import LabMaker, ssh
 from support.lab.pawl_process import Event, PawlRun
 from support.versions import NEW, OLD
 
 
 @pytest.fixture(scope="module")
 def lab(lab_maker: LabMaker) -> Lab:
-    return lab_maker(
+    """Return a cluster whose node cp-2 is hardened. pawl is killed while it upgrades that node."""
+    lab = lab_maker(
         "resume",
         layout="kubeadm",
         kubernetes=OLD,
@@ -39,6 +41,8 @@ def lab(lab_maker: LabMaker) -> Lab:
         control_planes=3,
         workers=2,
     )
+    ssh(lab, "cp-2", hardening.LAB_MACHINE)
+    return lab
 
 
 def test_killed_upgrade_resumes_without_losing_writes_or_requests(lab: Lab, tmp_path: Path) -> None:

@@ -15,11 +15,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from pawl.core.model.settings.access import SshConfig
+from support.hardening import UMASK
 from support.ports import free_port
 
 SSHD = shutil.which("sshd") or "/usr/sbin/sshd"
 USERS = ("root", "ops")
-"""The users that can log in. `ops` owns no files and can use sudo without a password."""
+"""The users that can log in. `ops` owns no files and has sudo with umask 077 and no password."""
 PASSWORD = "s3same $'x"
 """The password of `ops`."""
 PASSWD = """\
@@ -27,7 +28,7 @@ root:*:0:0::/:/bin/sh
 sshd:*:100:65534::/run/sshd:/usr/sbin/nologin
 ops:$5$pawl$E6d.Gh8RMX6t504dragYKbGTPTpc1TgAWuaEoP8Q/XD:4242:4242::/:/bin/sh
 """
-SUDOERS = "Defaults !secure_path\nops ALL=(root) NOPASSWD: ALL\n"
+SUDOERS = f"{UMASK}Defaults !secure_path\nops ALL=(root) NOPASSWD: ALL\n"
 PRIVATE_NAME = "cluster.invalid"
 """A name for 127.0.0.1 that only sshd and its commands can resolve."""
 MOUNT_POINT = "/mnt"

@@ -30,6 +30,7 @@ SPEC = """\
 %global debug_package %{{nil}}
 %global __os_install_post %{{nil}}
 %global _build_id_links none
+%global _rpmformat 4
 Name: {name}
 Version: {version}
 Release: 150500.{revision}

@@ -1,4 +1,7 @@
-"""Planning, staging, installing and rolling back packages over SSH, with real dpkg, apt and rpm."""
+"""Planning, staging, installing and rolling back packages over SSH, with real dpkg, apt and rpm.
+
+The host is hardened: pawl uses sudo with umask 077, and the temporary directories are noexec.
+"""
 
 from __future__ import annotations
 
@@ -27,6 +30,7 @@ from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.ports.artifacts import Artifacts
 from pawl.core.ports.hosts import HostRelease, StagedFile
+from support import hardening
 from support.deb_packages import NAMES, index
 from support.fake_releases import fake_binary, release_server
 from support.sshd import sshd
@@ -43,6 +47,7 @@ OLD, NEW = "1.29.15", "1.30.14"
 ARCH = Platform.here().arch
 ISOLATE = """
 [ "$(readlink /proc/self/ns/mnt)" != "$1" ]
+umask 022
 for path in /var/lib/dpkg /var/log /etc/apt /opt; do mount -t tmpfs tmpfs $path; done
 mkdir /opt/upper /opt/work /var/lib/dpkg/info /var/lib/dpkg/updates
 touch /var/lib/dpkg/status
@@ -77,7 +82,7 @@ def build(into: Path, kind: str, name: str, version: str, *depends: str) -> None
             "%files\n/usr/bin/*\n"
         )
         macros = [f"_topdir {tree}", f"_rpmdir {into}", "_binary_payload w3.zstdio"]
-        macros += ["__os_install_post %{nil}", "_build_id_links none"]
+        macros += ["__os_install_post %{nil}", "_build_id_links none", "_rpmformat 4"]
         command = ["rpmbuild", "-bb", *(f"-D{macro}" for macro in macros), str(tree / "spec")]
     subprocess.run(command, check=True, capture_output=True)
 
@@ -161,7 +166,7 @@ class Node:
 
 @pytest.fixture
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshConfig]:
-    with sshd(tmp_path_factory.mktemp("sshd")) as config:
+    with sshd(tmp_path_factory.mktemp("sshd"), user="ops") as config:
         yield config
 
 
@@ -172,6 +177,7 @@ async def node(server: SshConfig, packages: Path, tmp_path: Path) -> AsyncIterat
         node = Node(server, "deb" if packages.name == "deb" else "rpm", url, tmp_path)
         own_namespace = str(Path("/proc/self/ns/mnt").readlink())
         await node.hosts.run("h1", ["sh", "-ec", ISOLATE, "sh", own_namespace])
+        await node.run(deb=f"mkdir /opt/state; set -- /opt/state; {hardening.MOUNTS}")
         files = f"{packages}/installed/*/*"
         await node.run(deb=f"dpkg -i {files}; apt-mark hold cri-tools", rpm=f"rpm -i {files}")
         yield node
@@ -197,6 +203,7 @@ async def test_upgrade_installs_needed_dependencies_and_rolls_back_without_the_o
     versions = await node.run(deb="kubeadm; cri-tools; kubernetes-cni")
     assert versions.split()[1::2] == [f"v{OLD}", "v1.30.1", f"v{OLD}"]
     await node.run(deb="apt-mark showhold | grep cri-tools", rpm="rpm -Va --nofiles")
+    assert await node.run(deb="find /opt/pawl /usr/bin/kube* ! -perm -o=r") == ""
     await node.hosts.remove_staged("h1", "kubelet", NEW, 5)
     await node.run(deb=f"ln -s {OLD} /opt/pawl/kubelet/current")
     await node.hosts.remove_staged("h1", "kubelet", OLD, 5)

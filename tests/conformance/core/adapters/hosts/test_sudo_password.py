@@ -28,12 +28,17 @@ pytestmark = [
 ]
 NAMES = ("h1", "h2", "h3")
 HOSTS = [HostConfig(name=name, address="127.0.0.1", roles=()) for name in NAMES]
-RULES = "Defaults logfile=/mnt/sudo.log, loglinelen=0\nops ALL=(ALL) ALL\n"
+RULES = "ops ALL=(ALL) ALL\n"
+LOGGING_SUDO = '#!/bin/sh\necho "$@" >>/mnt/sudo.log\nexec /usr/bin/sudo "$@"\n'
+"""Records the arguments of each call, because sudo-rs cannot write a log file."""
 
 
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[SshConfig]:
     with sshd(tmp_path, user="ops", sudoers=RULES) as config:
+        for name, text in (("sshd-bin/sudo", LOGGING_SUDO), ("sudo.log", "")):
+            (tmp_path / name).write_text(text)
+            (tmp_path / name).chmod(0o777)
         yield config
 
 
@@ -63,7 +68,7 @@ async def test_unusable_password_is_one_error_and_is_not_retried(
     async with aclosing(Connections(server, Inventory(HOSTS), sudo_password=password)) as pool:
         (error,) = await pool.access_errors(NAMES, 60)
     assert advice in error
-    assert (tmp_path / "sudo.log").read_text().count("1 incorrect password") == attempts
+    assert (tmp_path / "sudo.log").read_text().count(" -S ") == attempts
 
 
 def test_password_file_takes_precedence(server: SshConfig, tmp_path: Path) -> None:

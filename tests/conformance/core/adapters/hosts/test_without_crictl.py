@@ -77,6 +77,8 @@ def socket(
         f'version = 2\nroot = "{root}/root"\nstate = "{root}/state"\n'
         'disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"]\n'
         f'[grpc]\naddress = "{socket}"\n'
+        '[[plugins."io.containerd.transfer.v1.local".unpack_config]]\n'  # for containerd 2
+        f'platform = "linux/{Platform.here().arch}"\nsnapshotter = "native"\n'
     )
     argv = ["containerd", "--config", str(root / "config.toml")]
     environment = {"PATH": os.environ["PATH"], "HTTPS_PROXY": proxy[0], "NO_PROXY": "a, b"}

@@ -104,9 +104,9 @@ def _extract(archive: Readable, targets: Mapping[str, Path]) -> set[str]:
     names = MemberValidator(targets)
     while True:
         header = _read_exactly(archive, 110)
-        fields = [int(header[i : i + 8], 16) for i in range(6, 110, 8)]
         if header[:6] != _CPIO:
-            raise BadPackage("its archive is damaged")
+            raise BadPackage("its archive is damaged, or has the unsupported RPM v6 format")
+        fields = [int(header[i : i + 8], 16) for i in range(6, 110, 8)]
         mode, size, length = fields[1], fields[6], fields[11]
         member_name = _read_exactly(archive, length + -(110 + length) % 4)[: length - 1].decode()
         if member_name == _END:

@@ -74,6 +74,7 @@ if [ -e "$1" ]; then
 	rpm -qp --nosignature --qf '[%{FILESIZES} %{FILENAMES}\n]' "$@" >"$files"
 else
 	require_tool dpkg
-	try_dpkg *.deb
+	set -- *.deb
+	try_dpkg "$@"
 fi
 check_files

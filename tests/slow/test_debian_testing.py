@@ -1,0 +1,39 @@
+"""The tests of the host scripts, repeated with the newest system tools and their replacements."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import pytest
+
+from support.debian_testing import run_in_root
+from support.paths import ROOT
+
+pytestmark = pytest.mark.full
+
+HOST_SCRIPT_TESTS = (
+    "tests/unit/core/adapters/test_guard_*.py",
+    "tests/unit/core/adapters/test_hooks.py",
+    "tests/unit/core/adapters/test_startup_filter.py",
+    "tests/conformance/core/adapters/hosts/test_*.py",
+    "tests/conformance/core/adapters/artifacts/test_rpm_packages.py",
+    "tests/conformance/app/test_etcd_restore_commands.py",
+    "tests/security/test_hostile_processes.py",
+    "tests/security/test_local_users.py",
+)
+
+
+def test_root_has_the_replacements_of_the_usual_tools(tmp_path: Path) -> None:
+    done = run_in_root(tmp_path, "sh", "-c", "ln --version; sudo --version; sh --version")
+    for name in ("uutils", "sudo-rs", "GNU bash"):
+        assert name in done.stdout + done.stderr, done
+
+
+@pytest.mark.parametrize("pattern", HOST_SCRIPT_TESTS)
+def test_host_scripts_work_on_debian_testing(pattern: str, tmp_path: Path) -> None:
+    modules = sorted(map(str, ROOT.glob(pattern)))
+    assert modules
+    options = ("-q", "--tb=short", "-p", "no:cacheprovider")
+    done = run_in_root(tmp_path, sys.executable, "-m", "pytest", *options, *modules)
+    assert done.returncode == 0, done.stdout + done.stderr
