@@ -150,6 +150,12 @@ SHARDS = {
         artifacts="cluster",
         newest=False,
     ),
+    "differential": Tier(
+        "The same upgrade with kubeadm and with pawl, then `kubeadm join` and `kubeadm upgrade`",
+        exclusive_labs=_labs("kubeadm_differences"),
+        artifacts="cluster",
+        newest=False,
+    ),
     "rescue": Tier(
         "Rollbacks that repair crashing API servers and controller managers, and a broken webhook",
         exclusive_labs=_labs("rescue"),

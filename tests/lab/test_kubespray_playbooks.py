@@ -1,4 +1,4 @@
-"""Upgrade a cluster that Kubespray installed, and run `cluster.yml` with the printed variables.
+"""Upgrade a cluster that Kubespray installed, and run `cluster.yml` without editing the inventory.
 
 Set PAWL_TEST_KUBESPRAY to a checkout of Kubespray 2.31.
 """
@@ -73,7 +73,8 @@ def test_cluster_playbook_reverts_nothing_after_an_upgrade(
     goal = ("--to", NEW, "--etcd", ETCD["3.6"])
     pawl.plan(*goal)
     (plan,) = tmp_path.glob("plan-*.json")
-    assert "PAWL-U020" in plan.read_text()
+    assert "PAWL-U020" not in plan.read_text()
+    assert "group_vars/all/versions.yml" in plan.read_text()
 
     request = partial(http_get, lab.machine("node-3").address(), "/", NODE_PORTS["web"])
     with traffic({"web": request}) as responses:
@@ -86,9 +87,11 @@ def test_cluster_playbook_reverts_nothing_after_an_upgrade(
     upgraded = managed_state(lab)
     assert (upgraded["etcd"], upgraded["kubelets"]) == (ETCD["3.6"], [f"v{NEW}"] * len(NODES))
 
-    printed = pawl("report", ok=(0, 1, 3)).partition("```yaml\n")[2].partition("```")[0]
-    assert "etcd_binary_checksum" in yaml.safe_load(printed)
-    (kubespray.inventory.parent / "group_vars/all/versions.yml").write_text(printed)
+    versions = yaml.safe_load(
+        (kubespray.inventory.parent / "group_vars/all/versions.yml").read_text()
+    )
+    assert versions == {"kube_version": NEW, "etcd_version": ETCD["3.6"]}
+    assert "kubespray_inventory" not in report
     kubespray.playbook("cluster.yml")
     wait_for_pods(lab)
 

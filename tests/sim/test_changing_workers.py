@@ -24,7 +24,6 @@ from pawl.core.model.plan import Plan, Target
 from pawl.core.model.run_state import RunState, StepState
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.settings.config import Config
-from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.report.follow_ups import follow_ups
 from pawl.simulator.cluster import SimCluster
@@ -76,7 +75,7 @@ def outdated(cluster: SimCluster) -> set[str]:
 
 def tasks(cluster: SimCluster, upgrade: Plan) -> str:
     events = cluster.journal.events(RUN)
-    return " ".join(follow_ups(upgrade, events, (), LayoutConfig(), completed=True))
+    return " ".join(follow_ups(upgrade, events, (), completed=True))
 
 
 @pytest.mark.parametrize("kubeadm", [False, True])

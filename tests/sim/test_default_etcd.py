@@ -13,6 +13,7 @@ from pawl.app.planning.goal import Goal
 from pawl.app.planning.plan import plan, plan_with_state
 from pawl.app.planning.plan_verification import verified_plan
 from pawl.app.runs.progress import SILENT
+from pawl.core.adapters.kube.kubeadm_config import parse_state
 from pawl.core.model.errors import ArtifactError, ConfigError, Refused
 from pawl.core.model.plan import Plan
 from pawl.core.model.version import Minor, Version
@@ -92,17 +93,10 @@ async def test_external_etcd_is_not_upgraded_by_default() -> None:
 def test_default_follows_kubeadm_config(section: str, expected: str) -> None:
     async def make() -> Plan:
         sim = cluster()
-        sim.world.kubeadm_etcd = section
+        sim.world.kubeadm_settings = parse_state(f"etcd: {section}")
         return await plan(sim.session(), GOAL)
 
     assert run_virtual(make()).target.etcd == expected
-
-
-@virtual
-async def test_plan_warns_of_an_image_tag_that_it_makes_stale() -> None:
-    sim = cluster()
-    sim.world.kubeadm_etcd = "{local: {imageTag: 3.6.8-0}}"
-    assert "3.6.8" in messages(await plan(sim.session(), replace(GOAL, etcd="3.6.14")))["E034"]
 
 
 @virtual

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.runner import StopRequest
 from pawl.core.model.actions import UpgradeNode
+from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import Refused, StepFailed
 from pawl.core.model.events import StepDone, StepStarted, Waiting
 from pawl.core.model.facts.add_ons import KUBE_PROXY
@@ -182,23 +183,22 @@ async def test_unhealthy_kube_proxy_fails_the_run_before_the_workers() -> None:
     assert workers == {"1.36.0"}
 
 
+@pytest.mark.parametrize("days", [20, 364])
 @virtual
-async def test_certificates_are_renewed_before_a_planned_restart() -> None:
+async def test_certificates_are_renewed_before_a_planned_restart(days: int) -> None:
     cluster = SimCluster(kubeadm=True)
     day, start = 86_400.0, cluster.world.now
     for host in cluster.world.hosts.values():
         if host.pods:
             host.certificates = {
-                "/etc/kubernetes/pki/apiserver.crt": start + 20 * day,
-                "/etc/kubernetes/admin.conf": start + 50 * day,
-                "/etc/kubernetes/scheduler.conf": start + 100 * day,
+                "/etc/kubernetes/pki/apiserver.crt": start + days * day,
+                "/etc/kubernetes/admin.conf": start + days * day,
+                "/etc/kubernetes/scheduler.conf": start + days * day,
                 "/etc/kubernetes/pki/ca.crt": start + 3000 * day,
             }
     plan = build_plan(cluster, FULL_UPGRADE)
-    (reported,) = {f.message for f in plan.findings if f.code == "PAWL-H013"}
-    assert (
-        "in 20 days: apiserver.crt; in 50 days: admin.conf; in 100 days: scheduler.conf" in reported
-    )
+    assert len({change.subject for change in plan.changes or () if "/renew/" in change.step}) == 9
+    assert plan.next_expiry == f"{iso_date(start + 365 * day)} (/etc/kubernetes/admin.conf on cp-1)"
     result = await run_plan(cluster, plan)
     assert result.outcome == "done", result.why
     changes = [(c.verb, c.target) for c in cluster.world.changes]
@@ -236,7 +236,7 @@ def test_certificate_that_kubeadm_cannot_renew_blocks_the_plan(file: str, left: 
         cluster = SimCluster(kubeadm=True, elections=None)
         host = cluster.world.hosts["cp-1"]
         host.certificates = {f"/etc/kubernetes/{file}": cluster.world.now + 86_400.0}
-        assert "PAWL-H013" in {f.code for f in build_plan(cluster, FULL_UPGRADE).findings}
+        assert any("/renew/" in step.id for step in build_plan(cluster, FULL_UPGRADE).steps)
         if "etcd" in left:
             host.pods = tuple(name for name in host.pods if name != "etcd")
         else:

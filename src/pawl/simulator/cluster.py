@@ -26,6 +26,7 @@ from pawl.core.model.waivers import Waiver
 from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.groups import GroupDriver
 from pawl.core.ports.journal import Journal
+from pawl.core.ports.kubespray import KubesprayInventory
 from pawl.core.ports.lock import Locked, LockRecord
 from pawl.core.ports.templates import Templates
 from pawl.core.verify.checks.monitor import MetricCheckSetup
@@ -102,6 +103,7 @@ class SimSession(CompatibleCluster):
         kubeadm = config.layout.supports.kubeadm_phases
         self.runtime = hosts.SimRuntime(self.process, self.hosts, packages=kubeadm)
         self.kubeadm = hosts.SimKubeadm(self.process, self.hosts) if kubeadm else None
+        self.kubespray: KubesprayInventory | None = ports.SimInventory()
         self.etcd = ports.SimEtcdPort(self.process)
         self.kube = SimKube(self.process)
         self.add_ons = SimAddOns(self.process)

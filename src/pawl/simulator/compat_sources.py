@@ -19,7 +19,7 @@ from pawl.core.model.facts.host_config import FlagRejection, FlagUse, HostUse
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Plan
 from pawl.core.model.version import Version
-from pawl.core.ports.inuse import HostConfigSnapshot
+from pawl.core.ports.inuse import GeneratedPod, HostConfigSnapshot
 from pawl.core.release_data.rows import Api
 from pawl.core.release_data.store import default_release_data
 from pawl.simulator.world import World
@@ -77,6 +77,9 @@ class CompatibleCluster:
     async def validate(
         self, readings: Sequence[HostConfigSnapshot], component: str, version: str
     ) -> tuple[FlagRejection, ...]:
+        return ()
+
+    async def generate_pods(self, config: str, version: str) -> tuple[GeneratedPod, ...]:
         return ()
 
     async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:

@@ -72,6 +72,7 @@ def simulate_cluster(
             pods=tuple(i.component for i in host.installed if i.pod),
             api_server_urls=host.api_server_urls,
             architecture=host.architecture,
+            package_sources=dict(host.package_sources),
         )
         for installed in host.installed:
             component, version = installed.component, installed.selected_version

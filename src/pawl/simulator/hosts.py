@@ -268,6 +268,11 @@ class SimKubeadm(SimPort):
         if short_name(image) in world.unpullable_images:
             raise StepFailed(f"cannot pull {image} on {host}: not found.")
 
+    async def set_package_minor(self, host: str, path: str, old: str, new: str, epoch: int) -> None:
+        _, found = await self._hosts.guarded(host, epoch)
+        minors = found.package_sources.get(path, ())
+        found.package_sources[path] = tuple(new if minor == old else minor for minor in minors)
+
     async def renew(self, host: str, epoch: int) -> None:
         world, found = await self._hosts.guarded(host, epoch)
         world.trigger("before", "renew-certificates", host)

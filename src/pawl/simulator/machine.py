@@ -108,6 +108,8 @@ class SimHost:
     """The components that run as static pods."""
     api_server_urls: dict[str, str] = field(default_factory=dict)
     """The API server URL that the kubelet and each controller use."""
+    package_sources: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    """See `Host.package_sources`."""
     certificates: dict[str, float] = field(default_factory=dict)
     """The expiry of each kubeadm-managed certificate as Unix time, by file."""
     missing: dict[str, str] = field(default_factory=dict)

@@ -157,6 +157,7 @@ def observe_host(world: World, name: str, clock_offset: float) -> Host:
         ),
         etcd_data=_etcd_data(host),
         api_server_urls=host.api_server_urls,
+        package_sources=dict(host.package_sources),
         certificates=tuple(
             Certificate(where=where, subject=f"CN={where}", not_after=end, component=_user(where))
             for where, end in sorted(host.certificates.items())

@@ -137,6 +137,7 @@ def _with_startup_facts(host: Host, known: Host | None) -> Host:
         manifests=known.manifests,
         disk_free=known.disk_free,
         certificates=known.certificates,
+        package_sources=known.package_sources,
         awaits_reboot=known.awaits_reboot and host.awaits_reboot,
         boot_problems=known.boot_problems,
     )

@@ -14,7 +14,8 @@ from typing import IO
 import msgspec
 
 from pawl.core.model.errors import CheckExpired, StepFailed, Temporary, Unreachable
-from pawl.core.model.facts.cluster import BalancerMember
+from pawl.core.model.facts.cluster import BalancerMember, ClusterState
+from pawl.core.model.facts.kubespray import GROUPS, Kubespray, Variables
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.kube.storage import StorageItem
 from pawl.core.model.version import Minor, Version
@@ -141,6 +142,19 @@ class SimEtcdPort(SimPort):
             case _:
                 raise StepFailed(f"etcd knows no downgrade {verb}.")
         return "ok"
+
+
+class SimInventory:
+    """A Kubespray inventory in memory, so that a dry run changes no file."""
+
+    def __init__(self) -> None:
+        self._kubespray = Kubespray(hosts=((frozenset(GROUPS), {}),))
+
+    def read(self, state: ClusterState) -> Kubespray:
+        return self._kubespray
+
+    def write(self, variables: Variables) -> None:
+        self._kubespray = self._kubespray.with_variables(variables)
 
 
 class SimWorkloads(SimPort):

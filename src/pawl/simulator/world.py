@@ -161,12 +161,10 @@ class World:
     """The reason why each aggregated API is unavailable, or "", by APIService name."""
     network: NetworkState = field(default_factory=NetworkState)
     records: dict[str, dict[str, str]] = field(default_factory=dict)
-    kubeadm_etcd: str = "{}"
-    """The `etcd` section of kubeadm-config, as YAML."""
     kubeadm_config: str = "1.36.0"
     """The `kubernetesVersion` in kubeadm-config, or "" without kubeadm."""
     kubeadm_settings: KubeadmState = field(default_factory=KubeadmState)
-    """The add-on settings in kubeadm-config."""
+    """The add-on and etcd settings in kubeadm-config."""
     kubeadm_flags: tuple[str, ...] = ()
     """The `apiServer.extraArgs` in kubeadm-config."""
     unpullable_images: frozenset[str] = frozenset()

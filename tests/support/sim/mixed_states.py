@@ -12,6 +12,7 @@ from pawl.core.model.events import AnyEvent, StepDone
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, at_release, name_of, release_of
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
+from pawl.core.model.settings.config import KubesprayConfig
 from pawl.core.model.settings.layout import CONTROL_PLANE, BinaryConfig
 from pawl.core.model.version import Minor
 from pawl.core.rules import coredns
@@ -45,7 +46,8 @@ def uniform_cluster(layout: str, kubernetes: str = OLD, etcd: str = OLD_ETCD) ->
         world.add_ons[coredns.WORKLOAD].externally_managed = True
         binaries = {c: BinaryConfig(file=f"/usr/local/bin/{c}") for c in ("etcd", "kubelet")}
         layout_config = replace(cluster.config.layout, binaries=binaries)
-        cluster.config = replace(cluster.config, layout=layout_config)
+        kubespray = KubesprayConfig(inventory="simulated")
+        cluster.config = replace(cluster.config, layout=layout_config, kubespray=kubespray)
         for host in world.hosts.values():
             host.api_server_urls = dict.fromkeys(host.api_server_urls, "https://127.0.0.1:6443")
     return cluster

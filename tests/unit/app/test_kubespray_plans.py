@@ -14,17 +14,18 @@ from msgspec.structs import replace
 from lab.kubeadm.kubespray import BINARIES
 from pawl.app.planning.goal import Goal
 from pawl.core.adapters.config.kubespray import find_checkout
-from pawl.core.model.errors import ConfigError
+from pawl.core.model.errors import ConfigError, Refused
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.host_config import HostUse
-from pawl.core.model.facts.kubespray import Kubespray
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.config import KubesprayConfig
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.version import Version
+from pawl.core.model.waivers import Waiver
 from pawl.core.planning import overview
+from pawl.core.planning.draft import Draft
 from pawl.core.planning.kubespray import with_inventory
 from support.cluster_states import cluster, config
 from support.computed_plans import computed_plan
@@ -70,9 +71,9 @@ def warning(made: Plan, code: str = "PAWL-U020") -> str:
 @pytest.mark.parametrize("v", ["", "v"])
 def test_minor_versions_resolve_to_releases_that_the_checkout_lists(tmp_path: Path, v: str) -> None:
     made = plan(MINORS, kubespray=checkout(tmp_path, v))
-    assert f"  kube_version: {v}1.34.7\n  etcd_version: {v}3.6.13\n" in overview.text(made)
+    assert f"kube_version: {v}1.34.7\netcd_version: {v}3.6.13" in lines(made)
     assert "checksum" not in lines(made)
-    assert "every etcd member fails to start" in warning(made)
+    assert not warning(made)
     assert not warning(made, "PAWL-U021")
 
 
@@ -86,19 +87,49 @@ def test_unlisted_releases_get_a_checksum_or_a_warning(
     assert "`--to 1.34.7`" in warning(made, "PAWL-U021")
 
 
-def test_warning_ends_when_every_host_has_the_printed_lines(tmp_path: Path) -> None:
+def announced(made: Plan) -> list[tuple[str, str, str]]:
+    """Return the step, the file name and the variable of each line that is added."""
+    return [
+        (change.step, Path(change.subject).name, line.split()[1].removesuffix(":"))
+        for change in made.changes or ()
+        for line in change.diff
+        if line.startswith("+")
+    ]
+
+
+def test_plan_announces_each_change_once_and_writes_nothing(tmp_path: Path) -> None:
     settings, variables = checkout(tmp_path), tmp_path / "inventory/group_vars"
-    printed = lines(plan(UNLISTED, kubespray=settings))
-    assert "shutdown-delay-duration" in yaml.safe_load(printed)["kube_kubeadm_apiserver_extra_args"]
-    write(variables / "k8s_cluster.yml", printed)
-    assert " in etcd_version, etcd_binary_checksum." in warning(plan(UNLISTED, kubespray=settings))
-    write(variables / "all.yml", printed)
-    assert not warning(plan(UNLISTED, kubespray=settings))
-    assert "etcd_binary_checksum" in lines(plan(MINORS, kubespray=settings)), "it is stale"
-    write(variables / "k8s_cluster.yml", "kube_kubeadm_apiserver_extra_args: {token: hunter2}")
+    text = "kube_version: 1.33.4\nkube_kubeadm_apiserver_extra_args: {token: hunter2}\n"
+    write(variables / "k8s_cluster.yml", text)
     made = plan(UNLISTED, kubespray=settings)
-    assert " in kube_kubeadm_apiserver_extra_args." in warning(made)
+    assert announced(made) == [
+        ("inventory/etcd/3.6.14", "pawl.yml", "etcd_binary_checksum"),
+        ("inventory/etcd/3.6.14", "pawl.yml", "etcd_version"),
+        ("inventory/update", "k8s_cluster.yml", "kube_kubeadm_apiserver_extra_args"),
+        ("inventory/update", "k8s_cluster.yml", "shutdown-delay-duration"),
+        ("inventory/update", "k8s_cluster.yml", "kube_version"),
+    ]
     assert "hunter2" not in repr(made)
+    assert [file.read_text() for file in variables.rglob("*")] == [text]
+
+
+def test_stale_checksum_changes_with_the_etcd_version(tmp_path: Path) -> None:
+    settings = checkout(tmp_path)
+    text = "etcd_version: 3.5.33\netcd_binary_checksum: sha256:0\n"
+    write(tmp_path / "inventory/group_vars/all.yml", text)
+    assert ("inventory/etcd/3.6.13", "all.yml", "etcd_binary_checksum") in announced(
+        plan(MINORS, kubespray=settings)
+    )
+
+
+def test_definition_that_cannot_be_edited_blocks_only_an_etcd_minor_upgrade(tmp_path: Path) -> None:
+    settings = checkout(tmp_path)
+    write(tmp_path / "inventory/group_vars/etcd.yml", "etcd_version: [3.5.33]\n")
+    with pytest.raises(Refused, match=r"PAWL-U020 .* etcd_version in .*etcd\.yml"):
+        plan(MINORS, kubespray=settings)
+    made = plan(Goal(kubernetes="1.34"), kubespray=settings)
+    assert "cannot set etcd_version" in warning(made)
+    assert "  etcd_version: 3.5.33" in overview.text(made)
 
 
 def test_unchanged_etcd_is_pinned_because_kubespray_derives_its_version(tmp_path: Path) -> None:
@@ -106,10 +137,21 @@ def test_unchanged_etcd_is_pinned_because_kubespray_derives_its_version(tmp_path
     assert yaml.safe_load(lines(made))["etcd_version"] == "3.5.33"
 
 
-def test_layout_is_enough_for_the_warning() -> None:
-    goal = Goal(etcd="3.6")
-    made = plan(goal, layout=LayoutConfig(kind="kubeadm", binaries=BINARIES))
-    assert "Set kubespray.inventory" in warning(made)
+def test_etcd_minor_upgrade_without_an_inventory_needs_a_waiver() -> None:
+    goal, layout = Goal(etcd="3.6"), LayoutConfig(kind="kubeadm", binaries=BINARIES)
+    with pytest.raises(Refused, match=r"PAWL-U020 .*Set kubespray.inventory"):
+        plan(goal, layout=layout)
+    waiver = Waiver(
+        code="PAWL-U020",
+        subject="Kubespray inventory",
+        owner="ops",
+        reason="AWX",
+        expires="2099-01-01",
+    )
+    settings = replace(config(STATE), layout=layout)
+    made = anyio.run(
+        partial(computed_plan, goal, settings, STATE, newest_releases=NEWEST, accepted=[waiver])
+    )
     assert yaml.safe_load(lines(made))["etcd_binary_checksum"].startswith("sha256:")
     assert not warning(plan(goal))
 
@@ -120,13 +162,15 @@ def test_layout_is_enough_for_the_warning() -> None:
 )
 def test_kubelet_configuration_identifies_the_installer(file: str, warns: bool) -> None:
     state = edits.installed(STATE, "worker-1", "kubelet", flags=(f"--config={file}",))
-    made = plan(Goal(etcd="3.6"), state, layout=LayoutConfig(kind="kubeadm", binaries=BINARIES))
+    made = plan(Goal(etcd="3.5.37"), state, layout=LayoutConfig(kind="kubeadm", binaries=BINARIES))
     assert bool(warning(made)) is warns
 
 
 @pytest.mark.parametrize(("tag", "printed"), [("3.10", "3.10"), ("{{lookup('pipe','id')}}", None)])
 def test_pause_image_is_pinned_unless_its_tag_is_a_template(tag: str, printed: str | None) -> None:
-    made = with_inventory(plan(MINORS), STATE, Kubespray(), [HostUse(host="cp-1", pause_tag=tag)])
+    uses = (HostUse(host="cp-1", pause_tag=tag),)
+    draft = Draft(state=STATE, target=Target(), config=config(STATE), releases={}, uses=uses)
+    made = with_inventory(plan(MINORS), draft)
     assert yaml.safe_load(lines(made)).get("pod_infra_version") == printed
 
 

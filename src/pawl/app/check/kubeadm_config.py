@@ -57,10 +57,9 @@ def _config(document: Node) -> KubeadmConfig:
         "pod_subnet": document.text("networking", "podSubnet"),
         "service_subnet": document.text("networking", "serviceSubnet"),
         "etcd_servers": servers or value_of(extra["etcd"], "--advertise-client-urls"),
-        "etcd_image_tag": document.text("etcd", "local", "imageTag"),
     }
     given = {name: value for name, value in settings.items() if value}
-    return KubeadmConfig(extra_args=extra, external_etcd=bool(servers), **given)
+    return KubeadmConfig(extra_args=extra, **given)
 
 
 def _arguments(node: Node | None) -> tuple[str, ...]:

@@ -16,6 +16,7 @@ import anyio
 from msgspec.structs import replace
 
 from pawl.app.check.changelog import urgent_notes
+from pawl.app.check.joining_node import try_joining_node
 from pawl.app.check.release_data import load_addon_table
 from pawl.app.check.waivers import load_acknowledgments
 from pawl.app.planning.helm_charts import planned_chart_findings, preview_charts
@@ -131,6 +132,7 @@ class PreflightCollector:
         validated, not_validated, rejections = await self._validate_flags_locally(
             readings, target, upgrade_path(state, target, releases)
         )
+        evidence = await self._with_joining_node(evidence, state, target)
         return PreflightResult(
             replace(evidence, validated_by=validated, not_validated=not_validated),
             tuple(dict.fromkeys((*staged, *rejections))),
@@ -212,6 +214,22 @@ class PreflightCollector:
                 [f"{Code.INVALID_TARGET} Cannot render the planned Helm charts: {error}"]
             ) from error
         return replace(evidence, charts=charts, skipped_checks=(*evidence.skipped_checks, *skipped))
+
+    async def _with_joining_node(
+        self, evidence: PlanEvidence, state: ClusterState, target: Target
+    ) -> PlanEvidence:
+        has_config = state.kubeadm is not None and state.kubeadm.exists
+        if "binaries" in self.skipped_checks or not (
+            has_config and target.includes("control-plane")
+        ):
+            return evidence
+        try:
+            config = await self.session.kube.kubeadm_config()
+            tried = await try_joining_node(self.session.flag_validator, config, state, target)
+        except (StepFailed, Unreachable) as error:
+            skipped = SkippedCheck(name="a joining control plane node", why=str(error))
+            return replace(evidence, skipped_checks=(*evidence.skipped_checks, skipped))
+        return replace(evidence, joining_node=tried)
 
     async def _forecast_drains(self, state: ClusterState, target: Target) -> DrainForecast:
         """Predict how the node drains will go, and report any workload data that is unavailable."""

@@ -15,9 +15,10 @@ from msgspec import Struct, field
 
 from pawl.app.check.plan_evidence import PREFLIGHT_CHECKS, PreflightResult
 from pawl.app.planning.goal import Goal, resolve_target
+from pawl.app.planning.inventory_changes import with_inventory_changes
 from pawl.app.planning.releases import NewestReleases, releases_by_minor
 from pawl.app.planning.template_preview import with_template_problems, with_version_files
-from pawl.core.adapters.config.kubespray import read as read_kubespray
+from pawl.core.adapters.config.kubespray import InventoryFiles
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import ArtifactError, Refused, StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
@@ -34,7 +35,6 @@ from pawl.core.release_data.store import ReleaseData, default_release_data
 from pawl.core.rules import etcd, versions
 from pawl.core.rules.default_etcd import with_default
 from pawl.core.rules.excluded_workers import exclude
-from pawl.core.rules.kubeadm_manifests import KubeadmConfig
 from pawl.core.scheduling.step_durations import DurationHistory
 
 CompatibilityCheck = Callable[[ClusterState, Target, Mapping[str, str]], Awaitable[PreflightResult]]
@@ -53,7 +53,6 @@ class PlanInputs(Struct, frozen=True, kw_only=True):
     accepted: Sequence[Waiver] = ()
     experience: DurationHistory | None = None
     as_of: Plan | None = None
-    kubeadm: KubeadmConfig | None = None
 
 
 class Lookups(Struct, frozen=True, kw_only=True):
@@ -77,7 +76,7 @@ async def compute_plan(goal: Goal, inputs: PlanInputs, lookups: Lookups = NO_LOO
     """
     config, state, kubespray = inputs.config, inputs.state, None
     if config.kubespray and inputs.as_of is None:  # A runner that verifies a plan has no checkout.
-        kubespray = read_kubespray(config.kubespray, {h.architecture for h in state.hosts} - {""})
+        kubespray = InventoryFiles(config.kubespray).read(state)
     requested, target, releases = _choose_releases(goal, inputs, kubespray)
     found = await _check(inputs, lookups, target, releases)
     passes = _Passes(inputs, lookups, releases, kubespray, found)
@@ -87,7 +86,7 @@ async def compute_plan(goal: Goal, inputs: PlanInputs, lookups: Lookups = NO_LOO
         "`--etcd keep`."
     )
     try:
-        return await passes.run(target)
+        plan = await passes.run(target)
     except Refused as refused:
         if target == requested:
             raise
@@ -98,6 +97,7 @@ async def compute_plan(goal: Goal, inputs: PlanInputs, lookups: Lookups = NO_LOO
         if target == requested or error.component != "etcd":
             raise
         raise ArtifactError(f"{error}\n{hint}") from error
+    return with_inventory_changes(plan, state, config) if kubespray else plan
 
 
 def _choose_releases(
@@ -114,9 +114,7 @@ def _choose_releases(
         # An unknown minor has no known release. Assume its first one, so that PAWL-K003 refuses it.
         releases = {str(m): f"{m}.0" for m in minors if m not in newest} | releases
     requested = resolve_target(goal, releases)
-    target = with_default(
-        requested, inputs.state, inputs.kubeadm, inputs.release_data, goal.releases
-    )
+    target = with_default(requested, inputs.state, inputs.release_data, goal.releases)
     if newest and target.etcd:
         intermediate = etcd.intermediate_releases(Minor.parse(target.etcd))
         releases |= releases_by_minor(goal.releases, newest | intermediate, running)

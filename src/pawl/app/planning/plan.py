@@ -13,7 +13,7 @@ from itertools import chain
 
 from msgspec.structs import replace
 
-from pawl.app.check import kubeadm_config, waivers
+from pawl.app.check import waivers
 from pawl.app.check.plan_evidence import (
     PREFLIGHT_CHECKS,
     PreflightCollector,
@@ -36,7 +36,7 @@ from pawl.core.engine.checksums import collect_checksums
 from pawl.core.engine.run_records import close_if_superseded
 from pawl.core.model import pod_network
 from pawl.core.model.actions import BackupEtcd
-from pawl.core.model.errors import ArtifactError, PawlError, Refused, StepFailed, Unreachable
+from pawl.core.model.errors import ArtifactError, PawlError, Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import KEEP, Plan, SkippedCheck
 from pawl.core.model.replay import fold
@@ -142,16 +142,12 @@ async def _plan_upgrade(
     report: ProgressCallback,
     as_of: Plan | None,
 ) -> Plan:
-    config, kubeadm = cluster.config, None
-    if config.layout.supports.kubeadm_phases and goal.kubernetes and not goal.etcd:
-        try:
-            kubeadm = kubeadm_config.parse_config(await cluster.kube.kubeadm_config())
-        except (StepFailed, Unreachable):  # the checks report why the API is unavailable
-            goal = replace(goal, etcd=KEEP)
+    config = cluster.config
+    is_unread = config.layout.supports.kubeadm_phases and state.kubeadm is None
+    if is_unread and goal.kubernetes and not goal.etcd:
+        goal = replace(goal, etcd=KEEP)  # The checks report why the API is unavailable.
     experience = past_step_durations(cluster.journal)
-    inputs = replace(
-        _local_inputs(config, state), experience=experience, as_of=as_of, kubeadm=kubeadm
-    )
+    inputs = replace(_local_inputs(config, state), experience=experience, as_of=as_of)
     _, by_rule = waivers.load(config.findings.waivers)
     skipped = skipped_checks(without, config)
     lookups = Lookups(

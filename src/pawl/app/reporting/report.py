@@ -163,10 +163,9 @@ def _report_builder(cluster: Cluster, run: str) -> Callable[[], Report]:
         for e in written
         if e.run == chosen or (isinstance(e, Approved) and e.digest == plan.digest)
     ]
-    layout = cluster.config.layout
     rehearsal = fold(e for e in written if e.run == APPROVALS).rehearsals.get(plan.digest)
     if cluster.prober is None:
-        return partial(build, plan, relevant_events, None, layout, rehearsal)
+        return partial(build, plan, relevant_events, None, rehearsal)
     start, end = measurement_window(relevant_events, started.at)
     earlier = (journal.events(r)[-1].at for r in runs[runs.index(chosen) + 1 :][:1])
     before = baseline_interval(events, max(earlier, default=0.0))
@@ -177,4 +176,4 @@ def _report_builder(cluster: Cluster, run: str) -> Callable[[], Report]:
         announced = RunOutages(plan, events).announced_windows()
         return measure_while_connected(read, start, end, before, announced)
 
-    return lambda: build(plan, relevant_events, measured(), layout, rehearsal)
+    return lambda: build(plan, relevant_events, measured(), rehearsal)

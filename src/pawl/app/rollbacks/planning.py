@@ -8,6 +8,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from pawl.app.cluster import Cluster
+from pawl.app.planning.inventory_changes import with_inventory_changes
 from pawl.app.planning.late_findings import with_findings
 from pawl.app.planning.object_changes import with_object_changes
 from pawl.app.planning.restart_checks import with_restart_checks
@@ -105,7 +106,9 @@ async def plan_for_target(
     plan = await with_forced_restarts(cluster, plan, state)
     plan = await with_rendered_charts(cluster, plan, state)
     await require_publishable(state, plan, cluster.templates)
-    plan = with_version_files(plan, cluster.templates)
+    plan = with_inventory_changes(
+        with_version_files(plan, cluster.templates), state, cluster.config
+    )
     plan = await with_rollback_checksums(plan, state, cluster.artifacts, cluster.runtime)
     plan = await with_object_changes(cluster, plan, state)
     if plan.origin and plan.origin.from_minor:

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from pawl.core.model.waivers import Waiver
     from pawl.core.ports.balancer import Balancer
     from pawl.core.ports.inuse import HostConfigSnapshot
+    from pawl.core.ports.kubespray import KubesprayInventory
     from pawl.core.ports.observer import Observer
     from pawl.core.verify.checks.monitor import MetricCheckSetup
     from pawl.core.verify.checks.silencing import SilenceSetup
@@ -40,6 +41,13 @@ class Session(ApiSession):
         from pawl.app.check.waivers import load as load_waivers
 
         return load_waivers(self.config.findings.waivers, skip_unknown=True).by_code
+
+    @property
+    def kubespray(self) -> KubesprayInventory | None:
+        from pawl.core.adapters.config.kubespray import InventoryFiles
+
+        config = self.config.kubespray
+        return InventoryFiles(config) if config and config.inventory else None
 
     @cached_property
     def measuring(self) -> MetricsWiring:

@@ -17,6 +17,7 @@ from pawl.core.model.actions import (
     Finalization,
     MigrateKubeletConfig,
     SyncKubeadmConfig,
+    UpdateInventory,
 )
 from pawl.core.model.actions.action import is_unread
 from pawl.core.model.actions.checkpoints import Gate
@@ -143,11 +144,11 @@ class Completion:
 
     def _guarded_steps(self, step_id: str) -> list[str]:
         """Return the IDs of the first steps after a point of no return, not counting the updates of
-        kubeadm's configuration, which are reversible."""
+        the installer's configuration, which are reversible."""
         guarded, queue = [], list(self._dependents[step_id])
         while queue:
             step = self._plan.steps[self._positions[queue.pop()]]
-            if isinstance(step.action, SyncKubeadmConfig | MigrateKubeletConfig):
+            if isinstance(step.action, SyncKubeadmConfig | MigrateKubeletConfig | UpdateInventory):
                 queue += self._dependents[step.id]
             else:
                 guarded.append(step.id)

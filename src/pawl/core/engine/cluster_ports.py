@@ -26,6 +26,7 @@ from pawl.core.ports.hooks import Hooks
 from pawl.core.ports.hosts import Hosts, Kubeadm, Runtime
 from pawl.core.ports.journal import Journal
 from pawl.core.ports.kube import Kube, LeaderLeases
+from pawl.core.ports.kubespray import KubesprayInventory
 from pawl.core.ports.observer import Observer
 from pawl.core.ports.pod_network import PodNetwork
 from pawl.core.ports.prober import Prober
@@ -70,6 +71,11 @@ class ClusterPorts(Protocol):
     def kubeadm(self) -> Kubeadm | None:
         """Return the interface for running kubeadm, or None if the cluster was not created by
         kubeadm."""
+        ...
+
+    @property
+    def kubespray(self) -> KubesprayInventory | None:
+        """Return the Kubespray inventory, or None if pawl.yaml names none."""
         ...
 
     @property

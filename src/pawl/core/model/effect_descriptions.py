@@ -23,11 +23,14 @@ STEP_TITLES = {
     "replace-machine": "Replacement of {0.host} in group {0.group}",
     "migrate-kubelet-config": "kubelet configuration update on {0.host}",
     "set-add-on-images": "{0.workload} rollback",
+    "set-etcd-tag": "etcd version update in kubeadm-config",
     "soak": "Soak period",
     "stage-binaries": "Staging of {0.component} {0.version} on {0.host}",
     "stage-images": "Image pull for {0.target}",
     "uncordon-nodes": "Removal of cordons and taints",
     "sync-kubeadm-config": "kubeadm-config update",
+    "update-inventory": "Kubespray inventory update",
+    "update-package-sources": "Package repository change to {0.minor}",
     "upgrade-add-ons": "kubeadm add-on upgrade",
     "upgrade-api-server": "API server {change} to {0.target} on {0.host}",
     "upgrade-api-server-and-etcd": "API server and etcd {change} on {0.host}",
@@ -96,7 +99,9 @@ DESCRIPTIONS = {
     "test-restore": "testing a restore of the etcd snapshot on {}",
     "uncordon": "uncordoning {}",
     "untaint": "removing a taint from {}",
+    "update-inventory": "setting {} in the Kubespray inventory",
     "update-kubeadm-config": "recording {} in kubeadm-config",
+    "update-package-sources": "changing the package repository of {}",
 }
 
 

@@ -339,6 +339,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """Like `api_downtime`, for the steps that affect only some clients."""
     kubespray_inventory: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """The YAML lines that Kubespray's inventory needs after the run, for display."""
+    next_expiry: str | msgspec.UnsetType = msgspec.UNSET
+    """The first certificate expiry after the run, for display."""
     changes: tuple[AnnouncedChange, ...] | msgspec.UnsetType = msgspec.UNSET
     """The objects and files that the steps change, with their diffs."""
     steps: tuple[Step, ...] = ()

@@ -93,6 +93,12 @@ KUBEADM_KUBELET_PATCHES_SINCE = Minor(1, 25)
 KUBEADM_PHASE_DRY_RUN_SINCE = Minor(1, 30)
 """The first kubeadm version with which pawl uses `init phase --dry-run`. Up to 1.25, only `init`
 has that flag, and the tests have no release between these two."""
+KUBEADM_CHOOSES_ETCD_FLAGS_SINCE = Minor(1, 34)
+"""The first kubeadm version that passes the flags of etcd 3.6 to that version or a newer one.
+Earlier versions always pass `--experimental-` flags (kubeadm/phases/etcd/local.go)."""
+KUBEADM_NEW_ETCD_FLAGS_ONLY_SINCE = Minor(1, 36)
+"""The first kubeadm version that passes the flags of etcd 3.6 to every etcd version
+(kubernetes/kubernetes#135701)."""
 KUBEADM_CONFIG_APIS_REMOVED = {"v1beta2": Minor(1, 27), "v1beta3": Minor(1, 37), "v1beta4": None}
 """For each kubeadm configuration API version, oldest first, the first kubeadm version that can no
 longer read it (`validateSupportedVersion` in kubeadm/util/config/common.go)."""

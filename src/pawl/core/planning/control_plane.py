@@ -230,8 +230,10 @@ def _approve_new_minor(draft: Draft, target: Version, guards: CheckpointConditio
 
 
 def _upgrade_api_server(draft: Draft, server: ApiServer, target: Version, emulate: str) -> None:
-    # The restart loads the renewed certificates.
-    renew_certificates(draft, server.host, f"control-plane/{target}/renew/{server.host}")
+    # The restart loads the renewed certificates. An interrupted restart follows its renewal, and
+    # must end first.
+    if not interrupted.out_of_service(draft.state, draft.target):
+        renew_certificates(draft, server.host, f"control-plane/{target}/renew/{server.host}")
     current = version_of(API_SERVER, server, draft.state)
     served = effective_api_server_minor(server, draft.state)
     if current == target and served is not None and served < target.minor_line:

@@ -22,6 +22,8 @@ from pawl.core.model.actions.checkpoints import FINAL_SOAK, CheckpointCondition,
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.facts.charts import ChartPreview
 from pawl.core.model.facts.cluster import ClusterState, Node
+from pawl.core.model.facts.host_config import HostUse
+from pawl.core.model.facts.kubespray import Kubespray
 from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.plan import Phase, Step, Target
@@ -93,6 +95,12 @@ class Draft:
     """The graceful shutdown settings that the plan adds to API server manifests, by host."""
     kubeadm_flags: tuple[str, ...] | None = None
     """The API server flags in kubeadm-config, or None if the ConfigMap is unavailable."""
+    kubeadm_etcd: Version | None = None
+    """The etcd release that the target's kubeadm installs by default, if pawl has run it."""
+    kubespray: Kubespray = field(default_factory=Kubespray)
+    """The operator's Kubespray inventory and checkout, as far as they are known."""
+    uses: tuple[HostUse, ...] = ()
+    """See `PlanEvidence.uses`."""
     steps: list[Step] = field(default_factory=list)
     frontier: tuple[str, ...] = ()
     slot: Slot | None = None

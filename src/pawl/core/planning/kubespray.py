@@ -3,26 +3,30 @@
 Kubespray installs the versions in its inventory, even if newer ones are running. It derives the
 default versions of etcd and of the pause image from `kube_version`. The variable names are those of
 roles/kubespray_defaults in Kubespray 2.31.
+
+A playbook that installs an older minor version of etcd stops every member. Wherever a run stops,
+the inventory must therefore name no older minor version than any member runs. pawl raises
+`etcd_version` before the first member of each new minor version, and lowers it only at the end.
 """
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from pawl.core.model.actions import InstallAddOn
+from pawl.core.model.actions import STAGING_ACTIONS, InstallAddOn, UpdateInventory
+from pawl.core.model.actions.installer import PLAIN_VALUE
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.facts.host_config import HostUse
-from pawl.core.model.facts.kubespray import API_SERVER_ARGS, Kubespray
+from pawl.core.model.facts.kubespray import API_SERVER_ARGS, Kubespray, Variables, yaml_lines
 from pawl.core.model.findings import Code, Finding, finding
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import Plan, Step, Target
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version, minor_of
+from pawl.core.planning.draft import Draft
 from pawl.core.release_data.checksums import published_checksums
 from pawl.core.release_data.known_problems import known_problems
 from pawl.core.rules import graceful_stop, versions
@@ -37,8 +41,9 @@ _ADD_ONS = {
 _ETCD_CHECKSUM = "etcd_binary_checksum"
 _UNPREFIXED_SINCE = Minor(1, 32)
 """The first Kubernetes version that needs Kubespray 2.28, which removed the "v" from versions."""
-_PLAIN = re.compile(r"[\w.+-]{1,64}", re.ASCII)
-"""The values from the cluster that are safe in an inventory, where Ansible evaluates templates."""
+_UNPREFIXED = ("containerd_version", "pod_infra_version")
+_SUBJECT = "Kubespray inventory"
+_FINAL_STEP = "inventory/update"
 
 
 def uses_kubespray(state: ClusterState, config: Config) -> bool:
@@ -55,35 +60,118 @@ def newest_release(kubespray: Kubespray, limit: Version) -> Version:
     return max((v for v in patches if not known_problems("etcd", v)), default=limit)
 
 
-def with_inventory(
-    plan: Plan, final: ClusterState, kubespray: Kubespray, uses: Sequence[HostUse] = ()
-) -> Plan:
-    """Return the plan with the inventory lines to commit, and with PAWL-U020 and PAWL-U021.
+def inventory_blockers(state: ClusterState, target: Target, config: Config) -> Iterator[Finding]:
+    """Report an etcd minor upgrade for which pawl cannot update the inventory."""
+    oldest, goal = _oldest_etcd(state), minor_of(target.etcd)
+    if not (oldest and goal and goal > oldest and target.includes("etcd")):
+        return
+    # For a static pod, the playbooks run kubeadm, which never downgrades etcd.
+    has_units = any(not state.installed(m.host, "etcd").pod for m in state.members)
+    if has_units and uses_kubespray(state, config) and not _has_inventory(config):
+        yield finding(
+            Code.KUBESPRAY_REVERTS,
+            _SUBJECT,
+            f"is not set in pawl.yaml. After the upgrade to etcd {goal}, a playbook that installs "
+            f"{oldest} would stop every etcd member and the Kubernetes API.",
+            "Set kubespray.inventory in pawl.yaml, so that pawl updates it. Otherwise, set "
+            f"etcd_version to {target.etcd} in the inventory now, and waive this finding.",
+        )
 
-    Args:
-        plan: An upgrade, maintenance or rollback plan.
-        final: The predicted cluster state after the plan.
-        kubespray: The operator's inventory and checkout.
-        uses: The configuration of the hosts, which includes their pause image.
-    """
-    if not (plan.releases or any(step.action.maintenance.containerd for step in plan.steps)):
+
+def plan_inventory(draft: Draft, before: ClusterState) -> None:
+    """Add the steps that update the inventory. `before` precedes the draft's first step."""
+    if not (_has_inventory(draft.config) and _installs_releases(draft.target, draft.steps)):
+        return
+    final = _final_update(draft, draft.steps)
+    # A machine that verifies a stored plan may not have the inventory.
+    is_outdated = _FINAL_STEP in draft.stored_steps or bool(
+        draft.kubespray.hosts
+        and draft.kubespray.outdated(variables(final, draft.kubespray, before))
+    )
+    if draft.steps or is_outdated:
+        draft.steps = list(_with_etcd_updates(draft, before))
+        why = (
+            "Writes the cluster's versions to the Kubespray inventory, so that playbooks keep them."
+        )
+        draft.add(_FINAL_STEP, final, phase="verify", why=why)
+
+
+def _with_etcd_updates(draft: Draft, before: ClusterState) -> Iterator[Step]:
+    """Yield the draft's steps, and an inventory update before each new etcd minor version."""
+    minor = _oldest_etcd(before)
+    for step in draft.steps:
+        installs = () if isinstance(step.action, STAGING_ACTIONS) else step.action.installs(before)
+        release = next((i.version for i in installs if i.component == "etcd"), "")
+        if not (release and minor and Minor.parse(release) > minor):
+            yield step
+            continue
+        minor = Minor.parse(release)
+        # Nothing on the workstation may block a rollback.
+        action = UpdateInventory(
+            versions={"etcd_version": release}, is_required=not draft.is_rollback
+        )
+        update = Step(
+            id=f"inventory/etcd/{release}",
+            phase=step.phase,
+            action=action,
+            after=step.after,
+            why=f"Writes etcd {release} to the Kubespray inventory first, because a playbook that "
+            "installs an older minor version stops every member.",
+            disruption="none",
+            seconds=action.SECONDS,
+        )
+        yield update
+        yield replace(step, after=(*step.after, update.id))
+
+
+def variables(update: UpdateInventory, kubespray: Kubespray, state: ClusterState) -> Variables:
+    """Return an update's variables in the format of the operator's Kubespray release."""
+    prefix = kubespray.prefix
+    if prefix is None:
+        running = versions.running(state).get("kube-apiserver", ("",))[-1]
+        minor = minor_of(update.versions.get("kube_version", running))
+        prefix = "v" if minor and minor < _UNPREFIXED_SINCE else ""
+    found: Variables = {
+        name: version if name in _UNPREFIXED else prefix + version
+        for name, version in update.versions.items()
+    }
+    if "etcd_version" in update.versions:
+        etcd = prefix + update.versions["etcd_version"]
+        if _needs_etcd_checksum(etcd, kubespray):
+            found[_ETCD_CHECKSUM] = _etcd_checksum(etcd, state)
+    if update.api_server_args:
+        found[API_SERVER_ARGS] = update.api_server_args
+    return found
+
+
+def with_inventory(plan: Plan, draft: Draft) -> Plan:
+    """Return the plan with PAWL-U021, and with the lines that the inventory needs. The operator
+    sees those lines only if pawl does not write them."""
+    if not _installs_releases(plan.target, plan.steps):
         return plan
-    wanted = _versions(plan, final, kubespray.prefix, uses)
-    if "etcd_version" in wanted and _needs_etcd_checksum(wanted["etcd_version"], kubespray):
-        wanted[_ETCD_CHECKSUM] = _etcd_checksum(wanted["etcd_version"], final)
-    lines = [f"{name}: {_yaml(value)}" for name, value in wanted.items()]
-    outdated = [name for name, value in wanted.items() if kubespray.values(name) != {value}]
-    if arguments := _shutdown_arguments(final):
-        lines.append(f"{API_SERVER_ARGS}:  # keep any other entries")
-        lines += [f"  {name}: {_yaml(value)}" for name, value in arguments.items()]
-        entries = {f"{name}={value}" for name, value in arguments.items()}
-        if not all(entries <= set(text.split()) for text in kubespray.values(API_SERVER_ARGS)):
-            outdated.append(API_SERVER_ARGS)
+    kubespray = draft.kubespray
+    wanted = variables(_final_update(draft, plan.steps), kubespray, draft.state)
     plan = replace(plan, findings=(*plan.findings, *_unlisted_releases(wanted, kubespray)))
-    if not outdated:
+    if not kubespray.outdated(wanted):
         return plan
-    warning = _outdated_inventory(plan, outdated, wanted.get("etcd_version", ""), kubespray)
-    return replace(plan, findings=(warning, *plan.findings), kubespray_inventory=tuple(lines))
+    plan = replace(plan, kubespray_inventory=tuple(yaml_lines(wanted)))
+    if _has_inventory(draft.config):
+        return plan
+    return with_manual_update(plan, "is not set in pawl.yaml (kubespray.inventory).")
+
+
+def with_manual_update(plan: Plan, cause: str) -> Plan:
+    """Return the plan with a warning that pawl cannot update the inventory because of `cause`."""
+    if any(f.code == Code.KUBESPRAY_REVERTS for f in plan.findings):
+        return plan
+    warning = finding(
+        Code.KUBESPRAY_REVERTS,
+        _SUBJECT,
+        f"{cause} A playbook with an outdated inventory reverts versions and settings.",
+        "After the run, commit the report's inventory lines before anyone runs a playbook.",
+        warn=True,
+    )
+    return replace(plan, findings=(warning, *plan.findings))
 
 
 def version_prefix(upgrade: Plan) -> str | None:
@@ -95,32 +183,38 @@ def version_prefix(upgrade: Plan) -> str | None:
     return "" if minor and minor >= _UNPREFIXED_SINCE else None
 
 
-def _yaml(value: str) -> str:
-    """Quote a value unless YAML reads it as a string. Without quotes, 3.10 would become 3.1."""
-    is_string = re.fullmatch(r"v?\d+\.\d+\.\d+|\d+s|sha256:\w+", value)
-    return value if is_string else json.dumps(value)
+def _has_inventory(config: Config) -> bool:
+    return bool(config.kubespray and config.kubespray.inventory)
 
 
-def _versions(
-    plan: Plan, final: ClusterState, prefix: str | None, uses: Sequence[HostUse]
-) -> dict[str, str]:
-    running = versions.running(final)
+def _installs_releases(target: Target, steps: Sequence[Step]) -> bool:
+    runtimes = (step.action.maintenance.containerd for step in steps)
+    return bool(target.kubernetes or target.etcd) or any(runtimes)
+
+
+def _oldest_etcd(state: ClusterState) -> Minor | None:
+    found = (versions.version_of("etcd", member, state) for member in state.members)
+    return min((version.minor_line for version in found if version), default=None)
+
+
+def _final_update(draft: Draft, steps: Sequence[Step]) -> UpdateInventory:
+    """Return the update for the predicted state after the steps."""
+    running = versions.running(draft.state)
     components = {"kube_version": "kube-apiserver", "etcd_version": "etcd"}
     found = {name: running[c][-1] for name, c in components.items() if running.get(c)}
-    actions = [step.action for step in plan.steps]
+    actions = [step.action for step in steps]
     for action in actions:
         if isinstance(action, InstallAddOn) and (name := _ADD_ONS.get(name_of(action.workload))):
             found[name] = action.new.removeprefix("v")
-    if prefix is None:
-        minor = minor_of(found.get("kube_version", ""))
-        prefix = "v" if minor and minor < _UNPREFIXED_SINCE else ""
-    found = {name: prefix + version for name, version in found.items()}
     runtimes = (action.maintenance.containerd for action in actions)
-    found["containerd_version"] = next(filter(None, runtimes), plan.target.containerd)
+    found["containerd_version"] = next(filter(None, runtimes), draft.target.containerd)
     # With a new pause image, cluster.yml restarts the container runtime on all nodes at once.
-    tags = sorted(use.pause_tag for use in uses if use.pause_tag)
+    tags = sorted(use.pause_tag for use in draft.uses if use.pause_tag)
     found["pod_infra_version"] = max(dict.fromkeys(tags), key=tags.count, default="")
-    return {name: value for name, value in found.items() if _PLAIN.fullmatch(value)}
+    return UpdateInventory(
+        versions={name: value for name, value in found.items() if re.match(PLAIN_VALUE, value)},
+        api_server_args=_shutdown_arguments(draft.state),
+    )
 
 
 def _needs_etcd_checksum(version: str, kubespray: Kubespray) -> bool:
@@ -145,40 +239,16 @@ def _shutdown_arguments(state: ClusterState) -> dict[str, str]:
         for server in state.api_servers
         for flag in (graceful_stop.DELAY, graceful_stop.WATCHES)
         if (value := flags.value_of(state.installed(server.host, "kube-apiserver").flags, flag))
-        if _PLAIN.fullmatch(value)
+        if re.match(PLAIN_VALUE, value)
     }
 
 
-def _outdated_inventory(
-    plan: Plan, names: Sequence[str], etcd_version: str, kubespray: Kubespray
-) -> Finding:
-    message = (
-        f"does not match the result of this plan in {', '.join(names)}."
-        if kubespray.hosts
-        else "was not compared with this plan."
-    )
-    message += " A playbook with an outdated inventory reverts versions and settings."
-    pinned = set(map(minor_of, kubespray.values("etcd_version")))
-    if (minor := minor_of(etcd_version)) and any(p is None or p < minor for p in pinned):
-        message += (
-            f" If it installs an etcd release older than {minor}, every etcd member fails to "
-            "start and the Kubernetes API is down."
-        )
-    remedy = "After the run, commit the report's inventory lines before anyone runs a playbook."
-    if not (plan.is_rollback or (kubespray.hosts and kubespray.releases)):
-        remedy += (
-            " Set kubespray.inventory and kubespray.directory in pawl.yaml, so that pawl checks "
-            "the inventory and chooses releases that your Kubespray supports."
-        )
-    return finding(Code.KUBESPRAY_REVERTS, "Kubespray inventory", message, remedy)
-
-
-def _unlisted_releases(wanted: dict[str, str], kubespray: Kubespray) -> Iterator[Finding]:
+def _unlisted_releases(wanted: Variables, kubespray: Kubespray) -> Iterator[Finding]:
     """Report releases without checksums. For etcd, the inventory lines supply the checksum."""
     for name, option in (("kube_version", "--to"), ("containerd_version", "--containerd")):
         if name not in wanted or not (listed := kubespray.releases.get(name)):
             continue
-        version = Version.parse(wanted[name])
+        version = Version.parse(str(wanted[name]))
         if version not in listed:
             nearest = max((v for v in listed if v.minor_line == version.minor_line), default=None)
             yield finding(

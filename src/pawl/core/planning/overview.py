@@ -64,6 +64,8 @@ def key_facts(plan: Plan, *, details: bool = False) -> list[tuple[str, str]]:
         facts.append(("CRD updates", ", ".join(crds)))
     if plan.changes:
         facts.append(("Changes", render.change_count(plan)))
+    if plan.next_expiry:
+        facts.append(("Certificates", render.next_expiry(plan)))
     if plan.restarts:
         facts.append(("Restarts", f"per node, at most: {render.restart_counts(plan)}"))
     restarts = [s for s in plan.steps if s.phase == "control-plane" and _has_impact(s)]

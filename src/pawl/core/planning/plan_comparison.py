@@ -89,6 +89,7 @@ def _comparable(plan: Plan) -> Plan:
         concurrency=(),
         probe_load=(),
         kubespray_inventory=UNSET,
+        next_expiry=UNSET,
         changes=UNSET,
         binaries=(),
         steps=steps,

@@ -39,7 +39,10 @@ from pawl.core.model.actions import (
     Preflight,
     PublishTemplate,
     ReplaceMachine,
+    SetEtcdTag,
     StageBinaries,
+    UpdateInventory,
+    UpdatePackageSources,
     VerifyGroup,
     VerifyUpgrade,
 )
@@ -61,7 +64,7 @@ from pawl.core.model.plan import Origin, Plan, SkippedCheck, Source, Step, Targe
 from pawl.core.model.release_notes import URGENT
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version
-from pawl.core.planning import add_ons, kubeadm, maintenance, repair, restarts
+from pawl.core.planning import add_ons, installer, kubeadm, maintenance, repair, restarts
 from pawl.core.planning.as_planned import as_planned, leaders, with_lost_workers
 from pawl.core.planning.control_plane import plan_control_plane
 from pawl.core.planning.downgrade import plan_downgrade, reverts_finalization
@@ -69,7 +72,12 @@ from pawl.core.planning.downtime import announce_downtime, with_downtime
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.etcd import complete_etcd, plan_etcd
 from pawl.core.planning.hops import hop_release
-from pawl.core.planning.kubespray import uses_kubespray, with_inventory
+from pawl.core.planning.kubespray import (
+    inventory_blockers,
+    plan_inventory,
+    uses_kubespray,
+    with_inventory,
+)
 from pawl.core.planning.maintenance_steps import plan_maintenance
 from pawl.core.planning.node_selection import (
     add_node_approvals,
@@ -109,10 +117,13 @@ _SUPPORTING_ACTIONS = (
     Gate,
     MoveEtcdLeader,
     PublishTemplate,
+    SetEtcdTag,
+    UpdateInventory,
+    UpdatePackageSources,
     VerifyGroup,
     VerifyUpgrade,
 )
-"""The actions that prepare or check a change, and do not show a difference from the target."""
+"""The actions that prepare, check or record a change, and show no difference from the target."""
 
 
 class BlockedPlan(Refused):
@@ -183,7 +194,8 @@ def plan_upgrade(
         binaries=tuple(binaries),
         excluded=excluded,
     )
-    findings, used = waiver_model.apply(checks.run(facts), tuple(waivers), iso_date(state.taken_at))
+    found = (*checks.run(facts), *inventory_blockers(state, target, config))
+    findings, used = waiver_model.apply(found, tuple(waivers), iso_date(state.taken_at))
     blockers = [f for f in findings if f.is_blocking]
     for code in (Code.CLUSTER_TOO_OLD, Code.TARGET_NOT_ALLOWED, Code.ETCD_AUTHENTICATION):
         if unsupported := [f for f in blockers if f.code == code]:
@@ -216,6 +228,9 @@ def plan_upgrade(
         binaries=facts.binaries,
         add_ons=facts.add_on_schedules(),
         charts=known.charts,
+        kubespray=kubespray or Kubespray(),
+        uses=known.uses,
+        kubeadm_etcd=known.joining_node.default_etcd,
         stored_steps=frozenset(s.id for s in as_of.steps) if as_of else frozenset(),
     )
     if evidence and evidence.kubeadm:
@@ -254,8 +269,8 @@ def plan_upgrade(
         probe_load=config.probes.describe_load(3 if config.failover_addresses else 2),
     )
     if uses_kubespray(state, config):
-        result = with_inventory(result, draft.state, kubespray or Kubespray(), known.uses)
-    return _complete(result, state, config)
+        result = with_inventory(result, draft)
+    return _complete(installer.with_announcements(result, draft, state), state, config)
 
 
 def plan_rollback(
@@ -289,6 +304,7 @@ def plan_rollback(
     draft = Draft(
         state=state, target=target, config=config, releases={}, moves=moves, binaries=binaries
     )
+    draft.kubespray = kubespray or Kubespray()
     restore.stage_restored_versions(draft, restored or {})
     _steps(draft)
     if draft.problems:
@@ -310,8 +326,8 @@ def plan_rollback(
         ),
     )
     if uses_kubespray(state, config):
-        result = with_inventory(result, draft.state, kubespray or Kubespray())
-    return _complete(result, state, config)
+        result = with_inventory(result, draft)
+    return _complete(installer.with_announcements(result, draft, state), state, config)
 
 
 def plan_repair(
@@ -454,6 +470,7 @@ def remaining_steps(plan: Plan, state: ClusterState, config: Config) -> list[Ste
 
 
 def _steps(draft: Draft) -> None:
+    before = draft.state
     if draft.is_rollback:
         plan_downgrade(draft)
         why = "Verifies that every component runs its previous version."
@@ -463,6 +480,8 @@ def _steps(draft: Draft) -> None:
             "Verifies that every component runs its new version and that pawl has reverted its "
             "temporary changes."
         )
+    installer.plan_installer_settings(draft, before)
+    plan_inventory(draft, before)
     draft.add("verify", VerifyUpgrade(), phase="verify", why=why)
 
 

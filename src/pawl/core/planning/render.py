@@ -28,7 +28,7 @@ from pawl.core.model.durations import format_duration
 from pawl.core.model.facts import images
 from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Finding, Trait
+from pawl.core.model.findings import Code, Finding, Trait
 from pawl.core.model.packages import package_files
 from pawl.core.model.plan import API_CLIENTS, Phase, Plan, Step
 from pawl.core.model.plural import abbreviate, counted
@@ -149,6 +149,8 @@ def summary(plan: Plan) -> list[str]:
         lines.append(f"Maximum static pod restarts per control plane node: {restart_counts(plan)}.")
     if plan.changes:
         lines.append(f"Changes: {change_count(plan)}.")
+    if plan.next_expiry:
+        lines.append(f"Certificates: {next_expiry(plan)}.")
     lines += added_settings(plan)
     if plan.api_outages:
         lines.append(f"API downtime: {api_downtime(plan)}.")
@@ -157,6 +159,10 @@ def summary(plan: Plan) -> list[str]:
     if plan.probe_load:
         lines.append(f"Test traffic: {single_line('; '.join(plan.probe_load))}.")
     return lines + approvals(plan)
+
+
+def next_expiry(plan: Plan) -> str:
+    return single_line(f"after this plan, the first one expires on {plan.next_expiry}")
 
 
 def change_count(plan: Plan) -> str:
@@ -393,7 +399,7 @@ def review_sections(plan: Plan) -> list[str]:
     lines = []
     if plan.findings:
         lines += ["", "Findings", *(f"  {line}" for line in findings(plan.findings))]
-    if plan.kubespray_inventory:
+    if plan.kubespray_inventory and any(f.code == Code.KUBESPRAY_REVERTS for f in plan.findings):
         lines += ["", "Kubespray inventory (commit after the run)"]
         lines += [f"  {single_line(line)}" for line in plan.kubespray_inventory]
     if work := maintenance(plan):

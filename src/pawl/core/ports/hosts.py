@@ -237,6 +237,10 @@ class Kubeadm(Protocol):
         """Pull an image unless the host already has it. Raises `StepFailed`."""
         ...
 
+    async def set_package_minor(self, host: str, path: str, old: str, new: str, epoch: int) -> None:
+        """Replace the minor version of the Kubernetes repository in a package source file."""
+        ...
+
     async def renew(self, host: str, epoch: int) -> None:
         """Renew all kubeadm-managed certificates on the host, without restarting anything.
 

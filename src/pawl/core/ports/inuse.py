@@ -22,6 +22,14 @@ class HostConfigSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     contents: dict[str, bytes] = {}
 
 
+class GeneratedPod(msgspec.Struct, frozen=True, kw_only=True):
+    """A static pod that kubeadm has generated."""
+
+    component: str
+    image: str
+    flags: tuple[str, ...]
+
+
 class FlagValidator(Protocol):
     """Validates flags and configuration files by running a release's binary locally."""
 
@@ -38,4 +46,9 @@ class FlagValidator(Protocol):
         Raises:
             Unreachable: The binary did not produce a result.
         """
+        ...
+
+    async def generate_pods(self, config: str, version: str) -> tuple[GeneratedPod, ...]:
+        """Return the static pods that a kubeadm release generates from a ClusterConfiguration, or
+        () if that binary is not available locally. Raises `Unreachable` if kubeadm fails."""
         ...

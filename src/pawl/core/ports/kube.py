@@ -164,6 +164,11 @@ class Kube(Protocol):
         """Return the versions that kubeadm's ClusterConfiguration selects."""
         ...
 
+    async def set_etcd_tag(self, tag: str, *, is_recorded: bool) -> None:
+        """Set `etcd.local.imageTag` in kubeadm-config, or remove it if `tag` is "". `is_recorded`
+        marks the tag as pawl's own."""
+        ...
+
     async def add_kubeadm_flags(self, flags: Sequence[str]) -> None:
         """Add flags to `apiServer.extraArgs` in kubeadm-config, unless they are already set."""
         ...

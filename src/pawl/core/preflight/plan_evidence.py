@@ -12,12 +12,25 @@ import msgspec
 from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.model.facts.charts import ChartPreview
 from pawl.core.model.facts.cluster import Unread
-from pawl.core.model.facts.host_config import HostUse
+from pawl.core.model.facts.host_config import FlagRejection, HostUse
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import SkippedCheck
 from pawl.core.model.release_notes import EvaluatedNote
+from pawl.core.model.version import Version
 from pawl.core.release_data.add_on_matrix import Addon
 from pawl.core.rules.kubeadm_manifests import KubeadmConfig
+
+
+class JoiningNode(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of generating a new control plane node's manifests with the target's kubeadm.
+
+    Attributes:
+        default_etcd: The etcd release in the manifests, unless the operator has chosen one.
+        rejections: The generated flags that the components' binaries rejected.
+    """
+
+    default_etcd: Version | None = None
+    rejections: tuple[FlagRejection, ...] = ()
 
 
 class PlanEvidence(msgspec.Struct, frozen=True, kw_only=True):
@@ -46,6 +59,7 @@ class PlanEvidence(msgspec.Struct, frozen=True, kw_only=True):
     scan_unread: tuple[Unread, ...] = ()
     kubeadm: KubeadmConfig | None = None
     """The contents of the kubeadm-config ConfigMap, if the cluster has one."""
+    joining_node: JoiningNode = JoiningNode()
     inventory: tuple[Finding, ...] = ()
     inventory_unread: tuple[Unread, ...] = ()
     add_on_matrix: tuple[Addon, ...] = ()

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from pawl.core.model.actions import SetEtcdTag, UpdateInventory
 from pawl.core.model.events import (
     AnyEvent,
     EffectDone,
+    Milestone,
     NodesLeftOut,
     ProxyRolloutStalled,
     Quarantined,
@@ -14,12 +16,11 @@ from pawl.core.model.events import (
     TerraformChecked,
     of_type,
 )
+from pawl.core.model.facts.kubespray import INVENTORY_UPDATED
 from pawl.core.model.findings import Severity, Trait
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate
-from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.similar_findings import merge_similar
-from pawl.core.model.version import Minor
 from pawl.core.report.incidents import incidents
 from pawl.core.report.temporary_changes import TemporaryChangeRow
 
@@ -28,7 +29,6 @@ def follow_ups(
     plan: Plan,
     events: Sequence[AnyEvent],
     changes: Sequence[TemporaryChangeRow],
-    layout: LayoutConfig,
     *,
     completed: bool,
 ) -> tuple[str, ...]:
@@ -38,7 +38,6 @@ def follow_ups(
         plan: The plan of the run.
         events: The journal of the run.
         changes: The run's temporary changes.
-        layout: How the components are installed, which determines where versions are recorded.
         completed: Whether every step of the plan has completed.
     """
     tasks = [
@@ -64,9 +63,9 @@ def follow_ups(
         is_partial |= any(_remaining_workers(plan, events)) or any(
             isinstance(e, Quarantined) for e in events
         )
-        tasks += _kubespray_tasks(plan, completed=completed, is_partial=is_partial)
+        tasks += _kubespray_tasks(plan, events, completed=completed, is_partial=is_partial)
     if completed:
-        tasks += _after_completion(plan, layout)
+        tasks += _after_completion(plan)
     effects = [e.effect for e in events if isinstance(e, EffectDone)]
     if "renew-certificates" in effects:
         tasks.append("Replace your copies of admin.conf. They keep their old expiry date.")
@@ -98,12 +97,25 @@ def _remaining_workers(plan: Plan, events: Sequence[AnyEvent]) -> Iterator[str]:
         )
 
 
-def _kubespray_tasks(plan: Plan, *, completed: bool, is_partial: bool) -> Iterator[str]:
-    if completed:
+def is_inventory_updated(plan: Plan, events: Sequence[AnyEvent]) -> bool:
+    """Return whether the run has written the final versions to the Kubespray inventory."""
+    updates = [step.id for step in plan.steps if isinstance(step.action, UpdateInventory)]
+    reached = (e.step for e in of_type(events, Milestone) if e.name == INVENTORY_UPDATED)
+    return bool(updates) and updates[-1] in reached
+
+
+def _kubespray_tasks(
+    plan: Plan, events: Sequence[AnyEvent], *, completed: bool, is_partial: bool
+) -> Iterator[str]:
+    if any(e.effect == "update-inventory" for e in of_type(events, EffectDone)):
+        yield (
+            "Commit and push pawl's changes to the Kubespray inventory, so that nobody runs a "
+            "playbook from an outdated copy."
+        )
+    if completed and not is_inventory_updated(plan, events):
         yield (
             'Commit the lines under "Kubespray inventory" before anyone runs a playbook. Replace '
-            "the existing definitions, and add the others to group_vars/all. A playbook that "
-            "installs an older minor version of etcd stops every etcd member."
+            "the existing values, and add the others to group_vars/all."
         )
     if is_partial or not completed or plan.is_rollback:
         yield (
@@ -131,7 +143,7 @@ def _next_command(events: Sequence[AnyEvent]) -> str:
     return "Finish the run with `pawl run`, or review the rollback with `pawl rollback`."
 
 
-def _after_completion(plan: Plan, layout: LayoutConfig) -> Iterator[str]:
+def _after_completion(plan: Plan) -> Iterator[str]:
     target = plan.target
     if target.emulate:
         yield (
@@ -141,14 +153,11 @@ def _after_completion(plan: Plan, layout: LayoutConfig) -> Iterator[str]:
         )
     elif target.kubernetes and (target.only or target.selection):
         yield "This plan covered only part of the cluster. Check what remains with `pawl status`."
-    kubelets = {Minor.parse(version) for version in plan.source.versions.get("kubelet", ())}
-    upgrades_nodes = bool(target.kubernetes) and (not target.only or "nodes" in target.only)
-    if layout.kubelet == "packages" and upgrades_nodes:
-        minor = Minor.parse(target.kubernetes)
-        if kubelets != {minor}:
+    for action in (step.action for step in plan.steps):
+        if isinstance(action, SetEtcdTag) and action.is_recorded:
             yield (
-                f"Point the Kubernetes package repository on each host at v{minor} "
-                "(in /etc/apt/sources.list.d or /etc/yum.repos.d). pawl does not change it."
+                "If you next upgrade with kubeadm, and it installs a newer etcd than "
+                f"{action.image_tag}, first remove etcd.local.imageTag from kubeadm-config."
             )
     if plan.releases and not plan.kubespray_inventory:
         versions = " and ".join(f"{name} {version}" for name, version in plan.releases.items())

@@ -34,6 +34,7 @@ from pawl.core.model.events import (
     of_type,
     recoveries,
 )
+from pawl.core.model.facts.certificates import next_expiry
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Trait
 from pawl.core.model.holder import describe_holder
@@ -42,14 +43,13 @@ from pawl.core.model.plan import Plan
 from pawl.core.model.pod_network import TEST_EFFECT
 from pawl.core.model.probe_records import Interval
 from pawl.core.model.rehearsal import Rehearsal
-from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.verification import MetricEvaluation
 from pawl.core.model.verification import Outcome as PackOutcome
 from pawl.core.report import end_state
 from pawl.core.report.applications import Downtime, RunOutages
 from pawl.core.report.disconnections import with_disconnections
 from pawl.core.report.drain_times import summarize_drains
-from pawl.core.report.follow_ups import follow_ups
+from pawl.core.report.follow_ups import follow_ups, is_inventory_updated
 from pawl.core.report.incidents import Incident, incidents
 from pawl.core.report.indicators import Indicator, evaluate_indicators
 from pawl.core.report.inventory import InventoryRow, compare
@@ -206,7 +206,6 @@ def build(
     plan: Plan,
     events: Sequence[AnyEvent],
     measured: ProbeResults | None,
-    layout: LayoutConfig | None = None,
     rehearsal: Rehearsal | None = None,
 ) -> Report:
     """Build the report for one run.
@@ -259,6 +258,8 @@ def build(
     availability += end_state.failed_checks(packs)
     were_down = recoveries(run_events)
     recovery = end_state.recovery_indicator(were_down, started.at)
+    expiry = next_expiry(after) if after else ""
+    needs_inventory_lines = outcome == "done" and not is_inventory_updated(plan, run_events)
     ended_as = ended.outcome if ended else ""
     return Report(
         cluster=plan.cluster,
@@ -294,6 +295,7 @@ def build(
             *end_state.recovery_notes(were_down, started.at),
             *end_state.change_notes(run_events),
             *inventory_notes,
+            *([f"The next certificate expires on {expiry}."] if expiry else []),
             *pod_network_notes(run_events),
             *filter(None, [summarize_drains(drains)]),
             *(f"{f.subject}: {f.message}" for f in plan.findings if f.has(Trait.LIMITS_ROLLBACK)),
@@ -304,10 +306,8 @@ def build(
         packs=packs,
         incidents=tuple(unplanned),
         redundancy=redundancy(plan, run_events, measured, lost_hosts, hosts),
-        follow_ups=follow_ups(
-            plan, run_events, changes, layout or LayoutConfig(), completed=outcome == "done"
-        ),
-        kubespray_inventory=plan.kubespray_inventory if outcome == "done" else msgspec.UNSET,
+        follow_ups=follow_ups(plan, run_events, changes, completed=outcome == "done"),
+        kubespray_inventory=plan.kubespray_inventory if needs_inventory_lines else msgspec.UNSET,
         rehearsal=rehearsal,
     )
 

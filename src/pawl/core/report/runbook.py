@@ -63,7 +63,9 @@ def render_runbook(plan: Plan, find_owner: OwnerLookup, kubectl: Minor | None) -
         "Attach the report to the change ticket.",
         _shell("pawl report"),
     ]
-    blocks += _section("Commit to the Kubespray inventory:", plan.kubespray_inventory or ())
+    blocks += _section(
+        "Commit the Kubespray inventory with these values:", plan.kubespray_inventory or ()
+    )
     return _document(blocks)
 
 

@@ -16,7 +16,6 @@ from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.release_data.known_problems import fixed_release
 from pawl.core.release_data.store import ReleaseData
 from pawl.core.rules import versions
-from pawl.core.rules.kubeadm_manifests import KubeadmConfig
 
 MINIMUM = "kubeadm minimum external"
 DEFAULT = "kubeadm default"
@@ -33,17 +32,23 @@ def required(release_data: ReleaseData, requirement: str, minor: Minor) -> Versi
     return None
 
 
-def is_managed(state: ClusterState, config: KubeadmConfig | None) -> bool:
+def is_managed(state: ClusterState) -> bool:
     """Return whether etcd runs as kubeadm's static pods on the control plane hosts."""
-    return not (config and config.external_etcd) and all(
+    return not (state.kubeadm and state.kubeadm.external_etcd) and all(
         state.installed(m.host, "etcd").pod and state.api_server(m.host) for m in state.members
     )
 
 
-def pinned_version(config: KubeadmConfig | None) -> Version | None:
-    """Return the version in `etcd.local.imageTag`, or None if that is not set to a version."""
+def pinned_tag(state: ClusterState) -> str:
+    """Return `etcd.local.imageTag` if the operator has set it, and otherwise ""."""
+    config = state.kubeadm
+    return config.etcd_tag if config and not config.is_etcd_tag_recorded else ""
+
+
+def version_in(tag: str) -> Version | None:
+    """Return the version in an etcd image tag, or None if it has none."""
     try:
-        return Version.parse(config.etcd_image_tag.partition("-")[0] if config else "")
+        return Version.parse(tag.partition("-")[0])
     except ValueError:
         return None
 
@@ -51,7 +56,6 @@ def pinned_version(config: KubeadmConfig | None) -> Version | None:
 def with_default(
     target: Target,
     state: ClusterState,
-    config: KubeadmConfig | None,
     release_data: ReleaseData,
     releases: Mapping[str, str],
 ) -> Target:
@@ -61,16 +65,15 @@ def with_default(
     Args:
         target: The target that the operator requested.
         state: The cluster.
-        config: The contents of kubeadm-config, or None if they are unknown.
         release_data: The release data.
         releases: The releases from `--release`, which replace the default patch release.
     """
     running = [v for m in state.members if (v := versions.version_of("etcd", m, state))]
-    if not running or not _follows_kubeadm(target, state) or not is_managed(state, config):
+    if not running or not _follows_kubeadm(target, state) or not is_managed(state):
         return target
-    pinned = bool(config and config.etcd_image_tag)
+    pinned = pinned_tag(state)
     minor = Minor.parse(target.kubernetes)
-    version = pinned_version(config) if pinned else required(release_data, DEFAULT, minor)
+    version = version_in(pinned) if pinned else required(release_data, DEFAULT, minor)
     if version is None or version <= min(running):
         return target
     version = max(version, *running)

@@ -15,6 +15,11 @@ import msgspec
 
 from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts.flags import EMULATED_VERSION, name_of
+from pawl.core.model.version import Minor
+from pawl.core.model.version_table import (
+    KUBEADM_CHOOSES_ETCD_FLAGS_SINCE,
+    KUBEADM_NEW_ETCD_FLAGS_ONLY_SINCE,
+)
 
 
 class KubeadmConfig(msgspec.Struct, frozen=True, kw_only=True):
@@ -31,8 +36,6 @@ class KubeadmConfig(msgspec.Struct, frozen=True, kw_only=True):
     pod_subnet: str = ""
     service_subnet: str = "10.96.0.0/12"
     etcd_servers: str = ""
-    external_etcd: bool = False
-    etcd_image_tag: str = ""
 
 
 _GENERATED_FLAGS = {
@@ -108,6 +111,18 @@ def manual_flags(component: str, flags: Iterable[str], config: KubeadmConfig) ->
         if name_of(flag) not in known and not known.issuperset(_settings(component, flag))
     )
     return tuple(dict.fromkeys(others))
+
+
+def versioned_etcd_flags(kubeadm: Minor, etcd: Minor) -> tuple[str, ...]:
+    """Return the etcd flags that kubeadm generates and that only some etcd versions accept."""
+    flags = (
+        "--experimental-initial-corrupt-check=true",
+        "--experimental-watch-progress-notify-interval=5s",
+    )
+    has_new_names = kubeadm >= KUBEADM_NEW_ETCD_FLAGS_ONLY_SINCE or (
+        kubeadm >= KUBEADM_CHOOSES_ETCD_FLAGS_SINCE and etcd >= etcd_flags.TRANSITION_MINOR
+    )
+    return etcd_flags.with_new_names(flags) if has_new_names else flags
 
 
 def _settings(component: str, flag: str) -> list[str]:

@@ -3,6 +3,9 @@
 A component loads a new certificate when it restarts. A control plane upgrade restarts the API
 server and the controllers anyway, and etcd rereads its files for each new connection
 (client/pkg/transport/listener.go), so the renewal needs no extra restart.
+
+Like `kubeadm upgrade`, pawl renews in every upgrade. The exception is a node whose certificates all
+last more than another year, because a renewal could shorten them.
 """
 
 from __future__ import annotations

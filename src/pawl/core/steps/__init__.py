@@ -18,6 +18,7 @@ from pawl.core.steps import (
     etcd_cluster,  # noqa: F401
     etcd_member,  # noqa: F401
     finalization,  # noqa: F401
+    installer,  # noqa: F401
     kubeadm,  # noqa: F401
     nodes,  # noqa: F401
     repair,  # noqa: F401

@@ -47,7 +47,7 @@ async def stage_images(action: StageImages, ctx: Context) -> str:
     Static pod images are named by the manifests, not by kubeadm: pawl keeps each manifest's
     registry, and installs the etcd release of the plan.
     """
-    kubeadm = _require_kubeadm(ctx)
+    kubeadm = require_kubeadm(ctx)
     static_pods: dict[str, list[HostComponent]] = defaultdict(list)
     deferred = _deferred_steps(ctx)
     for step in (s.action for s in ctx.plan.steps if s.id not in deferred):
@@ -155,7 +155,7 @@ async def sync_kubeadm_config(action: SyncKubeadmConfig, ctx: Context) -> str:
     elif lower:
         for update in await kubeadm_objects.preview(ctx, [ctx.step]):
             async with ctx.effect("update-kubeadm-config", action.target, on_host=False):
-                await _require_kubeadm(ctx).write(update)
+                await require_kubeadm(ctx).write(update)
     await _set_version(ctx, action.target, lower=lower)
     return f"kubeadm-config specifies Kubernetes {action.target}."
 
@@ -185,7 +185,7 @@ async def run_upgrade(
 ) -> None:
     """Run the configuration phases of `kubeadm upgrade apply` or `kubeadm upgrade node` with the
     kubeadm that is staged on the host. No manifest changes, so nothing restarts."""
-    kubeadm = _require_kubeadm(ctx)
+    kubeadm = require_kubeadm(ctx)
     release = component.approved_release(ctx, host, "kubelet", version)
     # The plan also knows the node's name while the API is unavailable.
     names = (name for name, (on, _, _) in ctx.plan.source.placement.items() if on == host)
@@ -202,7 +202,7 @@ async def run_upgrade(
             await ctx.ports.kube.untaint(node, MASTER_TAINT)
 
 
-def _require_kubeadm(ctx: Context) -> Kubeadm:
+def require_kubeadm(ctx: Context) -> Kubeadm:
     if ctx.ports.kubeadm is None:
         raise StepFailed("`layout.kind` is no longer kubeadm. Create a new plan with `pawl plan`.")
     return ctx.ports.kubeadm

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
 import anyio
+from msgspec.structs import replace
 
 from pawl.core.model.conditions import HOLDS
 from pawl.core.model.errors import Unreachable
@@ -101,11 +102,18 @@ class SimKube(SimPort):
         arguments = ", ".join(f"{{name: {name}, value: {value}}}" for name, value in pairs)
         return (
             f"kind: ClusterConfiguration\nkubernetesVersion: v{world.kubeadm_config}\n"
-            f"apiServer: {{extraArgs: [{arguments}]}}\netcd: {world.kubeadm_etcd}\n"
+            f"apiServer: {{extraArgs: [{arguments}]}}\n"
         )
 
     async def kubeadm_state(self) -> KubeadmState:
         return (await self._call_api()).observe_kubeadm()
+
+    async def set_etcd_tag(self, tag: str, *, is_recorded: bool) -> None:
+        world = await self._call_api()
+        world.admit("configmaps")
+        world.kubeadm_settings = replace(
+            world.kubeadm_settings, etcd_tag=tag, is_etcd_tag_recorded=is_recorded
+        )
 
     async def add_kubeadm_flags(self, flags: Sequence[str]) -> None:
         world = await self._call_api()

@@ -18,7 +18,7 @@ PORTS = {
         kube.Kube,
         "evict restart delete_node",
         "watch pods_on write_record read_record kubeadm_config add_kubeadm_flags cordon uncordon "
-        "kubeadm_state set_kubeadm_version "
+        "kubeadm_state set_kubeadm_version set_etcd_tag "
         "set_scale_down taint untaint restart_denial forced_restarts lease_holders "
         "set_load_balancer_exclusion check_pod delete_pod_copies "
         "latest_warning replica_status cpu_utilization volumes_attached",
@@ -49,7 +49,11 @@ PORTS = {
         "install apply_crds set_images unlock delete_proxy_pods",
         "read charts chart_metadata chart_crds is_established preview proxy_pods reverted_edits",
     ),
-    "kubeadm": (hosts.Kubeadm, "upgrade renew", "list_images pull_image restore_cri_socket"),
+    "kubeadm": (
+        hosts.Kubeadm,
+        "upgrade renew",
+        "list_images pull_image restore_cri_socket set_package_minor",
+    ),
     "driver": (
         groups.GroupDriver,
         "publish retire stop",

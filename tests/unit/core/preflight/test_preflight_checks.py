@@ -412,21 +412,6 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H009", B, with_component("etcd-1", "etcd", state="failed"), TARGET),
     ("H011", B, with_component("etcd-1", "etcd", binary_sha256="f" * 64), TARGET),
     ("H012", W, with_component("etcd-1", "etcd", binary_sha256="f" * 64), TARGET),
-    (
-        "H013",
-        W,
-        host(
-            "cp-1",
-            certificates=(
-                Certificate(
-                    where="/etc/kubernetes/pki/apiserver.crt",
-                    subject="CN=kube-apiserver",
-                    not_after=TAKEN_AT + 86400,
-                ),
-            ),
-        ),
-        TARGET,
-    ),
     ("N001", B, node(ready=False), TARGET),
     ("N001", W, node(ready=False), replace(TARGET, only=("etcd",))),
     ("N002", W, node(unschedulable=True, cordoned_by="kubectl"), TARGET),
@@ -481,7 +466,7 @@ def found(code: str, state: ClusterState, target: Target) -> dict[str, Severity]
     conf = config(state)
     if code == "E014":
         conf = replace(conf, backup=BackupConfig())
-    if code in ("H013", "H030", "H033"):
+    if code in ("H030", "H033"):
         conf = replace(conf, layout=LayoutConfig(kind="kubeadm"))
     if code == "C018":
         conf = replace(conf, api=replace(conf.api, endpoint="https://198.18.0.4:6443"))
@@ -706,7 +691,7 @@ def test_every_code_has_a_test_case() -> None:
         "PAWL-N016",  # tests/sim/test_changing_workers.py
         *("PAWL-H040", "PAWL-H041", "PAWL-H042", "PAWL-H045"),  # test_containerd_checks.py
         "PAWL-E033",
-        "PAWL-E034",
+        "PAWL-H070",
     }  # see tests/sim/test_default_etcd.py
 
 

@@ -68,24 +68,24 @@ def read(path: Path, parents: Mapping[str, str] | None = None) -> tuple[Inventor
     """
     with yaml_file.invalid_values_as_errors(path):
         inventory = _Inventory(path if path.is_dir() else path.parent, parents or {})
-        for source in _sources(path):
+        for source in sources(path):
             inventory.load(source)
         if not inventory.hosts:
             raise ConfigError(str(path), [f"contains no hosts; {_EXPORT}"])
         return inventory.resolve()
 
 
-def _sources(path: Path) -> Iterator[Path]:
+def sources(path: Path) -> Iterator[Path]:
     """Yield the inventory files at or below a path, in the order in which Ansible merges them."""
     if not path.is_dir():
         yield path
         return
     for entry in sorted(path.iterdir()):
         if not _IGNORED.fullmatch(entry.name) and (entry.is_file() or entry.is_dir()):
-            yield from _sources(entry)
+            yield from sources(entry)
 
 
-def _variable_files(path: Path) -> Iterator[Path]:
+def variable_files(path: Path) -> Iterator[Path]:
     """Yield the variable files at or below an entry of `group_vars` or `host_vars`."""
     if path.is_file():
         yield path
@@ -93,7 +93,7 @@ def _variable_files(path: Path) -> Iterator[Path]:
         for entry in sorted(path.iterdir()):
             suffixes = ("",) if entry.is_dir() else ("", *_YAML_SUFFIXES)
             if entry.suffix in suffixes and entry.name[0] != "." and entry.name[-1] != "~":
-                yield from _variable_files(entry)
+                yield from variable_files(entry)
 
 
 def _read_mapping(path: Path, expected: str) -> Mapping[Any, Any]:
@@ -145,7 +145,7 @@ class _VariableDirectory:
             encrypted = []
             candidates = (self._entries.get(name + suffix) for suffix in ("", *_YAML_SUFFIXES))
             entry = next(filter(None, candidates), None)  # Ansible reads only the first match
-            for file in _variable_files(entry) if entry else ():
+            for file in variable_files(entry) if entry else ():
                 if encryption_notice(user_files.read_bytes(file)):
                     encrypted.append(str(file))
                 else:

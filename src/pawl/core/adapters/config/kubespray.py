@@ -1,4 +1,4 @@
-"""Reads a Kubespray inventory and the checksum tables of a checkout, without running Ansible."""
+"""Reads and updates a Kubespray inventory, and reads a checkout's checksums, without Ansible."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from pathlib import Path
 
 from pawl.core.adapters import yaml_file
 from pawl.core.adapters.config import ansible
+from pawl.core.adapters.config.inventory_editor import InventoryEditor
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.facts.kubespray import Kubespray
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.kubespray import Kubespray, Variables
 from pawl.core.model.settings.config import KubesprayConfig
 from pawl.core.model.version import Version
 
@@ -65,6 +67,26 @@ def read(config: KubesprayConfig, architectures: Collection[str] = ()) -> Kubesp
         prefix=("v" if example.startswith("v") else "") if example else None,
         hosts=tuple((host.groups, host.variables) for host in hosts),
     )
+
+
+class InventoryFiles:
+    """Implements `KubesprayInventory` with the files on this machine."""
+
+    def __init__(self, config: KubesprayConfig) -> None:
+        self._config = config
+
+    def read(self, state: ClusterState) -> Kubespray:
+        return read(self._config, {host.architecture for host in state.hosts} - {""})
+
+    def editor(self) -> InventoryEditor:
+        """Return an editor, which changes no file until it is saved. Raises `ConfigError`."""
+        path = Path(self._config.inventory)
+        return InventoryEditor(path, ansible.read(path, _PARENT_GROUPS))
+
+    def write(self, variables: Variables) -> None:
+        editor = self.editor()
+        editor.set(variables)
+        editor.save()
 
 
 def _checksum_file(directory: Path) -> Path | None:

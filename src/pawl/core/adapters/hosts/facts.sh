@@ -109,6 +109,8 @@ while [ $# -ge 4 ]; do
 			fi
 		done
 		emit kubelet-package "${package#* }"
+		[ "$full" = no ] || grep -HIE '/v?1\.[0-9]+' /etc/apt/sources.list /etc/apt/sources.list.d/*.list /etc/apt/sources.list.d/*.sources \
+			/etc/yum.repos.d/*.repo /etc/zypp/repos.d/*.repo 2>/dev/null | sed 's/^/package-source	/'
 		;;
 	esac
 	# The inode and birth time of the member's data identify its disk.

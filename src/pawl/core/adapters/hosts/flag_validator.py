@@ -33,6 +33,7 @@ from msgspec.structs import replace
 from pawl.core.adapters import confine
 from pawl.core.adapters.call_log import log_exit
 from pawl.core.adapters.hosts import flagcheck
+from pawl.core.adapters.kubeadm import static_pods
 from pawl.core.documents.trees import Unparsable
 from pawl.core.documents.values import documents
 from pawl.core.formats.host_config.documents import FILES
@@ -45,7 +46,7 @@ from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.version import Version
 from pawl.core.ports.artifacts import Artifacts
-from pawl.core.ports.inuse import HostConfigSnapshot
+from pawl.core.ports.inuse import GeneratedPod, HostConfigSnapshot
 
 PROBE_TIMEOUT_SECONDS = 60.0
 """The timeout for one flag validation, which takes 0.2 s on an idle core."""
@@ -123,6 +124,18 @@ class BinaryFlagValidator:
             for reading in group
             for complaint in errors
         )
+
+    async def generate_pods(self, config: str, version: str) -> tuple[GeneratedPod, ...]:
+        release = Version.parse(version)
+        if self._sandbox_blocker() or release not in await self._artifacts.local_versions(
+            "kubelet"
+        ):
+            return ()  # `validate` reports both.
+        try:
+            kubeadm = (await self._artifacts.fetch("kubelet", release)).file("kubeadm").path
+        except ArtifactError:
+            return ()
+        return await static_pods.generate(kubeadm, config, version)
 
     async def _validate_host(
         self, binary: Path, reading: HostConfigSnapshot, component: str

@@ -22,6 +22,7 @@ from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.adapters.hosts.runtimes import pods
 from pawl.core.adapters.hosts.snapshot import Request, evaluate
 from pawl.core.adapters.hosts.startup import inspection
+from pawl.core.formats import package_sources
 from pawl.core.model.architectures import to_goarch
 from pawl.core.model.errors import InspectionFailed
 from pawl.core.model.facts.cluster import (
@@ -167,6 +168,7 @@ class HostReader:
             awaits_reboot=known.awaits_reboot,
             boot_problems=known.boot_problems,
             has_v2_data=known.has_v2_data,
+            package_sources=known.package_sources,
             kubelet_identity=known.kubelet_identity,
             api_server_trust=known.api_server_trust,
             audit_log=known.audit_log,
@@ -260,6 +262,7 @@ def _parse_lines(
     single: dict[str, str] = {}
     notes: dict[str, str] = {}
     missing_tools: list[str] = []
+    sources: dict[str, tuple[str, ...]] = {}
     stopped: set[str] = set()
     placed: dict[str, float] = {}
     executables: dict[str, str] = {}
@@ -286,6 +289,12 @@ def _parse_lines(
                 component == CONTAINERD or layout.binary_path(component)
             ):
                 binaries[component] = (path, printed_version(component, version_output))
+            case "package-source", text:
+                # Only the version is kept, because the URL can contain credentials.
+                path, _, source = " ".join(text).partition(":")
+                minors = package_sources.minors_in(source)
+                if minors and package_sources.PATH.fullmatch(path):
+                    sources[path] = tuple(dict.fromkeys((*sources.get(path, ()), *minors)))
             case "missing-tool", [tool]:
                 missing_tools.append(single_line(tool))
             case "note", [("served" | "run") as note, *text]:
@@ -352,6 +361,7 @@ def _parse_lines(
         hostname=single_line(single.get("hostname", "")),
         epoch=_parse_int(single.get("epoch", "")) or 0,
         notes=notes,
+        package_sources=sources,
         installed=tuple(
             Installed(component=c, **fields[c])
             for c in (*MANAGED_COMPONENTS, "kubectl")

@@ -21,6 +21,9 @@ from pawl.core.model.version_table import (
     KUBEADM_V1BETA4_SINCE,
 )
 
+RECORDED_ETCD_TAG = "pawl.dev/etcd-image-tag"
+"""The annotation of kubeadm-config that repeats an `etcd.local.imageTag` that pawl has set. A tag
+with another value is the operator's choice."""
 _IMAGE_FIELDS = ("apiVersion", "kind", "kubernetesVersion", "imageRepository", "dns")
 _V1BETA4_FIELDS = (
     "caCertificateValidityPeriod",
@@ -33,15 +36,18 @@ _V1BETA4_FIELDS = (
 """The fields that v1beta3 lacks (https://kubernetes.io/docs/reference/config-api/)."""
 
 
-def parse_state(text: str) -> KubeadmState:
+def parse_state(text: str, recorded_etcd_tag: str = "") -> KubeadmState:
     """Return the versions that a ClusterConfiguration selects. They are unknown if it is
-    invalid."""
+    invalid. `recorded_etcd_tag` is the value of the annotation `RECORDED_ETCD_TAG`."""
     if not text.strip():
         return KubeadmState(exists=False)
     try:
         root = _parse(text)
         version = _child(root, "kubernetesVersion", _string("")).value
         tag = _child(_child(root, "dns", _mapping()), "imageTag", _string("")).value
+        etcd = _child(root, "etcd", _mapping())
+        external = _child(etcd, "external", _mapping()).value
+        etcd_tag = _child(_child(etcd, "local", _mapping()), "imageTag", _string("")).value
         disabled = []
         for add_on, key in (("coredns", "dns"), ("kube-proxy", "proxy")):
             section = _child(root, key, _mapping())
@@ -53,7 +59,20 @@ def parse_state(text: str) -> KubeadmState:
         version=parse_reported_version(version) or "",
         coredns=version_of(f"coredns:{tag}") if tag else None,
         disabled_add_ons=tuple(disabled),
+        external_etcd=bool(external),
+        etcd_tag=etcd_tag,
+        is_etcd_tag_recorded=bool(etcd_tag) and etcd_tag == recorded_etcd_tag,
     )
+
+
+def with_etcd_tag(text: str, tag: str) -> str:
+    """Return the ClusterConfiguration with `etcd.local.imageTag`, or without it if `tag` is ""."""
+    root = _parse(text)
+    local = _child(_child(root, "etcd", _mapping()), "local", _mapping())
+    local.value = [(key, value) for key, value in local.value if key.value != "imageTag"]
+    if tag:
+        local.value.append((_string("imageTag"), _string(tag)))
+    return serialize(root)
 
 
 def with_api_server_flags(text: str, flags: Iterable[str]) -> str:

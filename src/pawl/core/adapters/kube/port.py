@@ -11,10 +11,12 @@ from typing import Any
 from pawl.core.adapters.kube import pod_check, revisions
 from pawl.core.adapters.kube.client import WEBHOOK_FAILURE, KubeClient, KubeDenied, KubeRefused
 from pawl.core.adapters.kube.kubeadm_config import (
+    RECORDED_ETCD_TAG,
     for_rollback,
     for_version,
     parse_state,
     with_api_server_flags,
+    with_etcd_tag,
 )
 from pawl.core.adapters.kube.objects import (
     Attachment,
@@ -226,7 +228,15 @@ class ApiKube:
         return (current.data or {}).get(CLUSTER_CONFIGURATION_KEY, "")
 
     async def kubeadm_state(self) -> KubeadmState:
-        return parse_state(await self.kubeadm_config())
+        current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
+        text = (current.data or {}).get(CLUSTER_CONFIGURATION_KEY, "")
+        return parse_state(text, (current.metadata.annotations or {}).get(RECORDED_ETCD_TAG, ""))
+
+    async def set_etcd_tag(self, tag: str, *, is_recorded: bool) -> None:
+        current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
+        text = with_etcd_tag((current.data or {}).get(CLUSTER_CONFIGURATION_KEY, ""), tag)
+        annotations = {RECORDED_ETCD_TAG: tag if is_recorded else None}
+        await self._write_kubeadm_config(current, text, annotations=annotations)
 
     async def set_kubeadm_version(self, version: str, *, lower: bool = False) -> None:
         current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
@@ -240,9 +250,11 @@ class ApiKube:
         if (changed := with_api_server_flags(text, flags)) != text:
             await self._write_kubeadm_config(current, changed)
 
-    async def _write_kubeadm_config(self, current: ConfigMapPart, text: str) -> None:
+    async def _write_kubeadm_config(
+        self, current: ConfigMapPart, text: str, **metadata: object
+    ) -> None:
         """Replace the ClusterConfiguration, unless the ConfigMap has changed since it was read."""
-        metadata = {"resourceVersion": current.metadata.resource_version}
+        metadata["resourceVersion"] = current.metadata.resource_version
         body = {"metadata": metadata, "data": {CLUSTER_CONFIGURATION_KEY: text}}
         if not await self._client.done("PATCH", _CONFIG, body, 409, patch=True):
             raise Temporary("the kubeadm-config ConfigMap was modified concurrently", delay=1.0)

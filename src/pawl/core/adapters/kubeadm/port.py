@@ -16,6 +16,7 @@ from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kubeadm import cluster, commands, objects
 from pawl.core.adapters.kubeadm.preview import Preview
 from pawl.core.adapters.kubeadm.rendering import Renderer, installed_kubeadm
+from pawl.core.formats import package_sources
 from pawl.core.model.actions import StageImages
 from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
 from pawl.core.model.facts import flags, kubeadm_flags
@@ -103,6 +104,11 @@ class LiveKubeadm:
 
     async def pull_image(self, host: str, image: str) -> None:
         await images.pull(self._hosts, host, image, self._timeouts.stage)
+
+    async def set_package_minor(self, host: str, path: str, old: str, new: str, epoch: int) -> None:
+        before = await self._hosts.read_file(host, path) or ""
+        if (after := package_sources.with_minor(before, old, new)) != before:
+            await self._hosts.write_file(host, path, before, after, epoch)
 
     async def renew(self, host: str, epoch: int) -> None:
         # The installed kubeadm can be newer than the cluster, for example after a manual attempt.

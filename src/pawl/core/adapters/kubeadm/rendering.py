@@ -6,8 +6,8 @@ import base64
 import posixpath
 import re
 import tempfile
-from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from subprocess import DEVNULL
@@ -168,18 +168,30 @@ class Renderer:
 async def _run_in_sandbox(
     program: Program, arguments: Sequence[str], files: Mapping[str, str]
 ) -> tuple[str, str]:
+    with sandbox_directory(files) as directory:
+        return await run_in_directory(program.path, arguments, directory)
+
+
+@contextmanager
+def sandbox_directory(files: Mapping[str, str]) -> Iterator[str]:
+    """Yield a temporary directory with these files, in which a sandboxed kubeadm can write."""
     temporary = tempfile.TemporaryDirectory(prefix="pawl-kubeadm-")
     with deleted_if_killed(Path(temporary.name)), temporary as directory:
         for name, text in files.items():
-            await anyio.Path(directory, name).write_text(text, encoding="utf-8")
+            Path(directory, name).write_text(text, encoding="utf-8")
         confine.chown_to_sandbox_user(directory)
-        with anyio.move_on_after(DRY_RUN_SECONDS):
-            result = await anyio.run_process(
-                confine.command(directory, program.path, arguments),
-                stdin=DEVNULL,
-                check=False,
-                cwd=directory,
-                env={"KUBEADM_INIT_DRYRUN_DIR": "."},
-            )
-            return result.stdout.decode(errors="replace"), result.stderr.decode(errors="replace")
+        yield directory
+
+
+async def run_in_directory(path: str, arguments: Sequence[str], directory: str) -> tuple[str, str]:
+    """Run a local kubeadm in a sandbox, and return its standard output and standard error."""
+    with anyio.move_on_after(DRY_RUN_SECONDS):
+        result = await anyio.run_process(
+            confine.command(directory, path, arguments),
+            stdin=DEVNULL,
+            check=False,
+            cwd=directory,
+            env={"KUBEADM_INIT_DRYRUN_DIR": "."},
+        )
+        return result.stdout.decode(errors="replace"), result.stderr.decode(errors="replace")
     return "", f"it did not exit within {DRY_RUN_SECONDS:g} s"

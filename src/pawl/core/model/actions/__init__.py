@@ -40,6 +40,7 @@ from pawl.core.model.actions.etcd_cluster import (
 )
 from pawl.core.model.actions.etcd_member import UpgradeEtcdMember
 from pawl.core.model.actions.groups import PublishTemplate, ReplaceMachine, VerifyGroup
+from pawl.core.model.actions.installer import SetEtcdTag, UpdateInventory, UpdatePackageSources
 from pawl.core.model.actions.kubeadm import MigrateKubeletConfig, StageImages, SyncKubeadmConfig
 from pawl.core.model.actions.nodes import (
     MaintainNode,
@@ -61,6 +62,9 @@ AnyAction = (
     | CheckNodeHealth
     | CheckRollbackReadiness
     | MigrateKubeletConfig
+    | SetEtcdTag
+    | UpdatePackageSources
+    | UpdateInventory
     | BackupEtcd
     | MoveEtcdLeader
     | UpgradeEtcdMember

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from pawl.core.model.dates import iso_date
 from pawl.core.model.facts.cluster import Certificate, ClusterState, Host
 from pawl.core.model.facts.flags import value_of
 
@@ -43,6 +44,20 @@ def renewable(host: Host) -> tuple[Certificate, ...]:
     if host.component("etcd").pod:
         files |= SIGNED_BY_ETCD_CA
     return tuple(c for c in host.certificates if c.where in files and c.subject not in authorities)
+
+
+def next_expiry(state: ClusterState) -> str:
+    """Describe the first expiry of a certificate that is not rotated, or return ""."""
+    expiries = [
+        (c.not_after, host.name, c.where)
+        for host in state.hosts
+        for c in host.certificates
+        if c.expiry != "harmless" and not c.rotated
+    ]
+    if not expiries:
+        return ""
+    end, name, where = min(expiries)
+    return f"{iso_date(end)} ({where} on {name})"
 
 
 def renewed(name: str, state: ClusterState) -> tuple[Certificate, ...]:

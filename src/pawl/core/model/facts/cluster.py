@@ -363,6 +363,7 @@ class Host(Fact, frozen=True, kw_only=True):
         startup_problems: All other reasons why a component's next start would fail.
         awaits_reboot: Whether an update requires a reboot; None if the host does not report that.
         boot_problems: The reasons why the host would not return to service after a reboot.
+        package_sources: The minor versions of the Kubernetes package repositories, by file.
         has_v2_data: Whether the newest snapshot of etcd's v2 store contains user data.
     """
 
@@ -399,6 +400,7 @@ class Host(Fact, frozen=True, kw_only=True):
     awaits_reboot: bool | None = False
     boot_problems: tuple[BootProblem, ...] = ()
     has_v2_data: bool = False
+    package_sources: dict[str, tuple[str, ...]] = {}
     certificates: tuple[Certificate, ...] = ()
     startup_problems: tuple[StartupProblem, ...] = ()
     kubelet_identity: KubeletIdentity | None = None
@@ -457,12 +459,18 @@ class KubeadmState(Fact, frozen=True, kw_only=True):
         version: Its `kubernetesVersion`, or "" if that is not a version.
         coredns: The version in `dns.imageTag`; "" for any other tag, and None if it is not set.
         disabled_add_ons: The add-ons that kubeadm skips: "coredns" or "kube-proxy".
+        external_etcd: Whether it has an `etcd.external` section.
+        etcd_tag: Its `etcd.local.imageTag`, or "".
+        is_etcd_tag_recorded: Whether pawl set that tag to record a release that it installed.
     """
 
     exists: bool = True
     version: str = ""
     coredns: str | None = None
     disabled_add_ons: tuple[str, ...] = ()
+    external_etcd: bool = False
+    etcd_tag: str = ""
+    is_etcd_tag_recorded: bool = False
 
 
 class ClusterState(Fact, frozen=True, kw_only=True):

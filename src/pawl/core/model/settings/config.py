@@ -73,11 +73,10 @@ class FindingsConfig(Section, frozen=True, kw_only=True):
 
 
 class KubesprayConfig(Section, frozen=True, kw_only=True):
-    """The Kubespray files that manage this cluster. pawl only reads them (see
-    docs/how-to/kubespray.md)."""
+    """The Kubespray files that manage this cluster (see docs/how-to/kubespray.md)."""
 
     inventory: LocalPath = ""
-    """The inventory file or directory. A plan warns if its variables would revert the upgrade."""
+    """The inventory file or directory. A run writes the cluster's new versions to it."""
     directory: LocalPath = ""
     """The Kubespray checkout or Ansible collection. For a minor version such as `--to 1.34`, pawl
     chooses a patch release that this Kubespray can install."""

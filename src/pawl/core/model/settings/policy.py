@@ -110,9 +110,9 @@ class LimitConfig(Section, frozen=True, kw_only=True):
 
     certificate_days: Annotated[float, Meta(ge=0)] = 30.0
     """Minimum remaining validity of each certificate, in days."""
-    certificate_renewal_days: Annotated[float, Meta(ge=0)] = 180.0
-    """In a kubeadm cluster, certificates that expire within this many days are renewed just before
-    the control plane restarts for its upgrade. 0 disables renewal."""
+    certificate_renewal_days: Annotated[float, Meta(ge=0)] = 365.0
+    """In a kubeadm cluster, an upgrade renews a node's certificates if one expires within this many
+    days. kubeadm's certificates last 365 days, so every upgrade renews them. 0 disables renewal."""
     clock_offset: Seconds = 1.0
     """Maximum clock skew of a host."""
     disk_free_bytes: Annotated[int, Meta(ge=0)] = 2_000_000_000

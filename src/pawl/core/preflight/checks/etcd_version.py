@@ -9,17 +9,23 @@ from pawl.core.model.version import Minor, Version
 from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.release_data.known_problems import known_problems
 from pawl.core.release_data.rows import latest_patches_by_minor
-from pawl.core.rules.default_etcd import DEFAULT, MINIMUM, is_managed, pinned_version, required
+from pawl.core.rules.default_etcd import (
+    DEFAULT,
+    MINIMUM,
+    is_managed,
+    pinned_tag,
+    required,
+    version_in,
+)
 
 
 @check(Exempt.NEW_VERSION)
 def kubeadm_etcd(facts: Facts) -> Iterator[Finding]:
-    """Explain why pawl chose the target etcd version, if the operator did not specify one, and warn
-    if `imageTag` in kubeadm-config differs from that version."""
+    """Explain why pawl chose the target etcd version, if the operator did not specify one."""
     if not facts.touches_etcd:
         return
     target = Version.parse(facts.target.etcd)
-    pinned = pinned_version(facts.evidence.kubeadm if facts.evidence else None)
+    pinned = version_in(pinned_tag(facts.state))
     if facts.target.etcd_choice == "kubeadm":
         minor = Minor.parse(facts.target.kubernetes)
         default = pinned or required(facts.release_data, DEFAULT, minor) or target
@@ -31,13 +37,6 @@ def kubeadm_etcd(facts: Facts) -> Iterator[Finding]:
             Code.ETCD_DEFAULT_UPGRADE,
             "etcd",
             f"is upgraded to {target}, because {origin} {default}{bugs}.",
-        )
-    if pinned and pinned != target:
-        yield finding(
-            Code.ETCD_PINNED,
-            "ConfigMap kube-system/kubeadm-config",
-            f"sets etcd.local.imageTag to {pinned}, but this plan installs etcd {target}. A "
-            f"control plane that joins later would run {pinned}.",
         )
 
 
@@ -54,8 +53,7 @@ def outdated_etcd(facts: Facts) -> Iterator[Finding]:
         return
     final = Version.parse(facts.target.etcd) if facts.touches_etcd else min(running)
     minor = Minor.parse(facts.target.kubernetes)
-    config = facts.evidence.kubeadm if facts.evidence else None
-    unpinned = is_managed(facts.state, config) and not (config and config.etcd_image_tag)
+    unpinned = is_managed(facts.state) and not pinned_tag(facts.state)
     problems, needed = [], final
     if (minimum := required(facts.release_data, MINIMUM, minor)) and final < minimum:
         problems.append(f"kubeadm {minor} supports only etcd {minimum} or later.")

@@ -5,7 +5,7 @@ They run when the plan is made, at preflight, and through `restart_blockers` bef
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace
 
@@ -72,8 +72,6 @@ def certificates(facts: Facts) -> Iterator[Finding]:
     restarts = _restart_test(facts)
     for host in facts.state.hosts:
         renewed = renewal.due(host, facts.state, facts.target, facts.config)
-        if renewed and facts.kind == "upgrade":
-            yield _renewed(host, renewed, now)
         for c in host.certificates:
             days = (c.not_after - now) / _DAY
             if c.not_before > now + _CLOCK_SKEW and c.expiry != "harmless":
@@ -125,21 +123,6 @@ def _renewal_remedy(certificate: Certificate, host: Host, now: float) -> str:
             "client-certificate-data and client-key-data."
         )
     return "Renew it, and restart the components that use it."
-
-
-def _renewed(host: Host, renewed: Collection[Certificate], now: float) -> Finding:
-    """Return a finding that lists the certificates that the plan will renew, ordered by expiry
-    date."""
-    days: dict[int, list[str]] = {}
-    for c in sorted(renewed, key=lambda c: (c.not_after, c.where)):
-        names = days.setdefault(round((c.not_after - now) / _DAY), [])
-        names.append(c.where.rpartition("/")[2])
-    ends = "; ".join(f"in {counted(day, 'day')}: {', '.join(names)}" for day, names in days.items())
-    return finding(
-        Code.CERTIFICATE_RENEWAL,
-        Subject("certificates", host=host.name),
-        f"expire {ends}. kubeadm renews them just before a planned restart.",
-    )
 
 
 @check()

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pawl.core.model.facts.flags import name_of
 from pawl.core.model.findings import Code, Finding, finding
-from pawl.core.model.version import Version, minor_of
 from pawl.core.preflight.checks.facts import Exempt, Facts, check
-from pawl.core.rules import etcd
 from pawl.core.rules.graceful_stop import managed_flags
 from pawl.core.rules.kubeadm_manifests import manual_flags
 
@@ -40,31 +37,6 @@ def unknown_to_kubeadm(facts: Facts) -> Iterator[Finding]:
             f"lacks these flags or has different values: {details}. This upgrade keeps them, but "
             "new control plane nodes would not get them, and a manual `kubeadm upgrade` drops "
             "them.",
-        )
-    yield from _old_flags(facts, config.extra_args.get("etcd", ()))
-
-
-def _old_flags(facts: Facts, extra: tuple[str, ...]) -> Iterator[Finding]:
-    """Report etcd flags in kubeadm-config that would keep a newly joined member from starting.
-
-    pawl migrates such flags in existing manifests, but not in the ConfigMap.
-    """
-    versions = [
-        installed.version for host in facts.ssh_hosts if (installed := host.component("etcd")).pod
-    ]
-    versions += [facts.target.etcd] if facts.touches_etcd else []
-    newest = max((Version.parse(text) for text in versions if minor_of(text)), default=None)
-    if newest and (rejected := etcd.dropped_flags(extra, newest)):
-        names = ", ".join(name_of(flag) for flag, _ in rejected)
-        remedies = "; ".join(
-            f"for {name_of(flag)} {etcd.remedy(flag, row, newest)}" for flag, row in rejected
-        )
-        yield finding(
-            Code.KUBEADM_FLAG_DRIFT,
-            "ConfigMap kube-system/kubeadm-config, etcd.local.extraArgs",
-            f"has flags that etcd {newest.minor_line} rejects: {names}. pawl updates only the "
-            "manifests, so etcd would not start on a control plane node that joins later.",
-            f"Run `kubectl -n kube-system edit configmap kubeadm-config`: {remedies}.",
         )
 
 

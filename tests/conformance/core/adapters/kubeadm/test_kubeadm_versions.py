@@ -9,10 +9,14 @@ from pathlib import Path
 import pytest
 import yaml
 
+from pawl.core.adapters.hosts import HostReader
+from pawl.core.adapters.kube.kubeadm_config import for_listing_images
 from pawl.core.adapters.kube.port import ApiKube
 from pawl.core.model.changes import ObjectUpdate
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS
+from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.machines import HostConfig
 from support.kube_apiserver import Api, api_server
 from support.kubeadm_node import CORE, HOST, SOCKET, Json, Node, kubeadm_node, upgrade_steps
 from support.sshd import SSHD
@@ -93,6 +97,40 @@ async def test_images_are_listed_before_the_configuration_is_converted(
     config += "imageRepository: mirror.example\n"
     listed = await rig.kubeadm.list_images(HOST, version, config)
     assert f"mirror.example/kube-proxy:v{version}" in listed
+
+
+@pytest.mark.parametrize("version", [pytest.param("1.30.3", marks=pytest.mark.conda), NEW])
+async def test_recorded_etcd_tag_survives_kubeadm(rig: Node, version: str, tmp_path: Path) -> None:
+    await rig.init(version)
+    kube = ApiKube(rig.client)
+    await kube.set_etcd_tag("3.6.14-0", is_recorded=True)
+    config = tmp_path / "config.yaml"
+    edited = await kube.kubeadm_config()
+    config.write_text(
+        for_listing_images(edited.replace("clusterName: kubernetes", "clusterName: shop"), version)
+    )
+    kubeadm = f"{tmp_path}/opt/kubelet/{version}/kubeadm"
+    upload = [kubeadm, "init", "phase", "upload-config", "kubeadm", f"--config={config}"]
+    await rig.hosts.run(HOST, [*upload, "--kubeconfig=/etc/kubernetes/admin.conf"])
+    assert await kube.kubeadm_config() != edited, "kubeadm has rewritten the ConfigMap"
+    state = await kube.kubeadm_state()
+    assert (state.etcd_tag, state.is_etcd_tag_recorded) == ("3.6.14-0", True)
+    await kube.set_etcd_tag("", is_recorded=False)
+    assert "imageTag" not in await kube.kubeadm_config()
+    assert "pawl.dev" not in str(await rig.client.get(f"{CORE}/configmaps/kubeadm-config", Json))
+
+
+async def test_package_source_is_found_and_changed_on_a_host(rig: Node) -> None:
+    path = "/etc/apt/sources.list.d/kubernetes.list"
+    line = "deb https://user:hunter2@pkgs.k8s.io/core:/stable:/v{}/deb/ /\n"
+    await rig.hosts.write_file(HOST, path, None, line.format("1.33"), 1)
+    layout = LayoutConfig(kind="kubeadm", root=f"{rig.directory}/opt")
+    reader = HostReader(rig.hosts.connections, layout, "/var/lib/etcd", 60.0)
+    host = await reader.read(HostConfig(name=HOST, address="127.0.0.1", roles=("worker",)))
+    assert host.package_sources == {path: ("1.33",)}
+    assert "hunter2" not in repr(host)
+    await rig.kubeadm.set_package_minor(HOST, path, "1.33", "1.34", 1)
+    assert await rig.hosts.read_file(HOST, path) == line.format("1.34")
 
 
 async def test_missing_kubelet_config_map_is_not_replaced_with_defaults(rig: Node) -> None:

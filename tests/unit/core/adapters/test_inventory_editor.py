@@ -1,0 +1,97 @@
+"""Setting variables in an Ansible inventory keeps everything else as it is."""
+
+from __future__ import annotations
+
+import itertools
+from pathlib import Path
+
+import pytest
+
+from pawl.core.adapters.config import kubespray
+from pawl.core.adapters.config.variable_text import NotEditable, with_value
+from pawl.core.model.facts.kubespray import API_SERVER_ARGS, Variables
+from pawl.core.model.settings.config import KubesprayConfig
+
+HOSTS = "[etcd]\ne1\ne2\n[kube_control_plane]\ncp\n[kube_node]\nw\n"
+WANTED: Variables = {
+    "etcd_version": "3.6.14",
+    "kube_version": "1.34.3",
+    "pod_infra_version": "3.10",
+    API_SERVER_ARGS: {"shutdown-delay-duration": "5s"},
+}
+PLACES = {
+    "group_vars/all.yml": "---\n# é\netcd_version: 3.5.1  # pinned\nother: |\n  text",
+    "group_vars/all.json": '{"other": 1}',
+    "group_vars/all/etcd.yml": "# etcd_version: 3.4.0\r\nother: 1\r\n",
+    "group_vars/etcd": 'etcd_version: "{{ other }}"\n',
+    "group_vars/k8s_cluster/k8s.yaml": f"kube_version: v1\n{API_SERVER_ARGS}:\n    v: '2'\n",
+    "host_vars/e1.json": '{"etcd_version": "3.5.2"}',
+    "hosts.ini": "[etcd]\ne2 etcd_version=3.5.3 ansible_password=hunter2\n",
+}
+
+
+@pytest.mark.parametrize("names", [(), *itertools.combinations(PLACES, 2), tuple(PLACES)])
+def test_every_host_gets_the_values_wherever_they_were_defined(
+    tmp_path: Path, names: tuple[str, ...]
+) -> None:
+    for name, text in ({"a.ini": HOSTS} | {name: PLACES[name] for name in names}).items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_bytes(text.encode())
+    config = KubesprayConfig(inventory=str(tmp_path))
+    editor = kubespray.InventoryFiles(config).editor()
+    assert "hunter2" not in repr(editor.set(WANTED))
+    editor.save()
+    assert kubespray.read(config).outdated(WANTED) == []
+    assert kubespray.InventoryFiles(config).editor().set(WANTED) == {}
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("# é\r\nv:   1.2.3  # why\r\nw: 1\r\n", "# é\r\nv:   4.5.6  # why\r\nw: 1\r\n"),
+        ("\ufeffv: '1.2.3'\n", '\ufeffv: "4.5.6"\n'),
+        ("v:\nw: 1\n", "v: 4.5.6\nw: 1\n"),
+        ("v: >-\n  {{ x }}\n\nw: 1\n", "v: 4.5.6\n\nw: 1\n"),
+        ("v: &a 1.2.3\nw: *a\n", "v: &a 4.5.6\nw: *a\n"),
+        ("w: &a 1.2.3\nv: *a\n", "w: &a 1.2.3\nv: 4.5.6\n"),
+        ("all:\n  hosts:\n    a: {v: 1, w: 2}\n", "all:\n  hosts:\n    a: {v: 4.5.6, w: 2}\n"),
+        ("[a]\nh vv=1 v=1.2.3 # v=1\n;v=1\n", "[a]\nh vv=1 v=4.5.6 # v=1\n;v=1\n"),
+        ("[a:vars]\nv = {{ x }}\n", "[a:vars]\nv = 4.5.6\n"),
+    ],
+)
+def test_only_the_value_changes(old: str, new: str) -> None:
+    assert with_value(old, "v", "4.5.6", is_inventory=True) == new
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("v:\n  b: 1 # why\n", "v:\n  a: 5s\n  b: 1 # why\n"),
+        ("v:\n  a: 1s\n", "v:\n  a: 5s\n"),
+        ("v: {}\n", 'v: {"a": "5s"}\n'),
+        ("v: {b: 1}\n", 'v: {"a": "5s", b: 1}\n'),
+        ("v:\n", 'v: {"a": "5s"}\n'),
+    ],
+)
+def test_mapping_keeps_its_other_entries(old: str, new: str) -> None:
+    assert with_value(old, "v", {"a": "5s"}, is_inventory=False) == new
+
+
+@pytest.mark.parametrize("text", ['v: "{{ x }}"', "w: &a {b: 1}\nv: *a", "[a:vars]\nv={}"])
+def test_mapping_with_hidden_entries_is_not_replaced(text: str) -> None:
+    with pytest.raises(NotEditable):
+        with_value(text, "v", {"a": "5s"}, is_inventory=True)
+
+
+def test_link_and_mode_are_kept_and_other_groups_are_untouched(tmp_path: Path) -> None:
+    shared, variables = tmp_path / "shared.yml", tmp_path / "group_vars"
+    variables.mkdir()
+    (tmp_path / "hosts").write_text(HOSTS)
+    for file in (shared, variables / "staging.yml"):
+        file.write_text("etcd_version: 3.5.1\n")
+    shared.chmod(0o640)
+    (variables / "all.yml").symlink_to(shared)
+    config = KubesprayConfig(inventory=str(tmp_path / "hosts"))
+    kubespray.InventoryFiles(config).write({"etcd_version": "3.6.14"})
+    assert (shared.read_text(), shared.stat().st_mode & 0o777) == ("etcd_version: 3.6.14\n", 0o640)
+    assert (variables / "staging.yml").read_text() == "etcd_version: 3.5.1\n"
