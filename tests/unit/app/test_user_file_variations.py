@@ -156,7 +156,7 @@ KINDS = {
     "hosts": Kind('etcd:\n  hosts:\n    "a":\n', ansible.read, "lines comments yaml"),
     "hosts.toml": Kind('[etcd.hosts]\na = { ip = "::1" }\n', ansible.read, "lines comments"),
     "CODEOWNERS": Kind("* @all\n/deploy/ @shop\n", code_owner, "lines comments"),
-    "hosts.csv": Kind('cp-1,"198.18.0.1",control-plane+etcd\n', host_list, "lines"),
+    "hosts.csv": Kind('cp-1,"198.18.0.1",control-plane+etcd\n', host_list, "lines csv"),
     "webhook": Kind("https://a.example/b\n", lambda p: load_url("n", str(p), "", {}).reveal()),
     "password": Kind(
         "pässword\n", lambda p: read_password(SshConfig(sudo_password_file=str(p)), "")
@@ -189,6 +189,7 @@ VARIATIONS: dict[str, dict[str, Callable[[str], str | bytes]]] = {
         "uppercase booleans": lambda text: text.replace(": true", ": TRUE"),
         "yes for true": lambda text: text.replace(": true", ": Yes"),
     },
+    "csv": {"empty columns": lambda text: text.replace("\n", ",,,\n")},
     "hcl": {
         "no spaces": lambda text: text.replace(" = ", "="),
         "inline comments": lambda text: text.replace(" = ", " /* a */ = /* b */ "),

@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 import msgspec
 
-from pawl.check.scan.rules import RULES
 from pawl.core.model import waivers
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.findings import Code, Trait
@@ -45,6 +44,7 @@ def load(
     path = given or Path(default)
     if not given and not path.is_file():
         return WaiverSet()
+    from pawl.check.scan.rules import RULES  # It slows down the start of `pawl lint`.
     from pawl.core.adapters.yaml_file import read
 
     found = waivers.decode(read(path), str(path), set(Code), RULES, skip_unknown=skip_unknown)

@@ -37,7 +37,9 @@ def parse_hosts_csv(data: bytes, where: str) -> tuple[HostConfig, ...]:
         raise ConfigError(where, [f"is not a CSV file: {error}"]) from error
     for number, row in enumerate(rows, start=1):
         cells = [c.strip() for c in row]
-        if not any(cells) or cells[0].startswith("#"):
+        while cells and not cells[-1]:  # Spreadsheets export empty columns.
+            cells.pop()
+        if not cells or cells[0].startswith("#"):
             continue
         if len(cells) not in (3, 4) or not all(cells[:3]):
             problems.append(f"line {number}: expected name,address,role+role[,pool]")
@@ -53,7 +55,7 @@ def parse_hosts_csv(data: bytes, where: str) -> tuple[HostConfig, ...]:
                 name=cells[0],
                 address=cells[1],
                 roles=cast(tuple[Role, ...], roles),
-                pool=cells[3] if len(cells) == 4 and cells[3] else "default",
+                pool=cells[3] if len(cells) == 4 else "default",
             )
         )
     if problems and b"current-context:" in data:
