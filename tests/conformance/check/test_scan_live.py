@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import gzip
 import itertools
@@ -22,7 +23,8 @@ from pawl.check.scan.objects import LAST_APPLIED, epoch_seconds
 from pawl.check.scan.rules import plan_findings
 from pawl.core.adapters.kube import KubeClient
 from pawl.core.adapters.kube.client import KubeRefused
-from pawl.core.adapters.kube.helm import MAX_RELEASE_BYTES, Revision, in_use, unpack
+from pawl.core.adapters.kube.helm import MAX_RELEASE_BYTES, Revision, fetch, in_use, unpack
+from pawl.core.model.errors import PawlError
 from pawl.core.release_data.store import default_release_data
 from support.fake_api_server import Answer, FakeApi, RecordedRequest, fake_api
 
@@ -550,6 +552,18 @@ def test_revisions_that_a_helm_upgrade_uses_are_selected(
 def test_invalid_release_payload_is_rejected(payload: str) -> None:
     with pytest.raises(ValueError, match=r"\w"):
         unpack(payload, encoded=True)
+
+
+def test_unreadable_release_names_another_way_to_check_it() -> None:
+    class Client:
+        async def get(self, path: str, schema: type) -> object:
+            return msgspec.convert({"data": {"release": "%%%"}}, schema)
+
+    revision = Revision(
+        storage="Secret", namespace="shop", object="o", release="web", number=1, status="deployed"
+    )
+    with pytest.raises(PawlError, match="`helm get manifest -n shop web` with `pawl lint`"):
+        asyncio.run(fetch(Client(), revision))
 
 
 def test_release_in_a_config_map_is_encoded_once() -> None:
