@@ -15,6 +15,7 @@ from pawl.app.runs.packs import record_outcomes, run_checks
 from pawl.app.runs.progress import RunResult
 from pawl.core.model import probe_records
 from pawl.core.model.errors import ConfigError, Refused
+from pawl.core.model.settings.schedule import Freeze
 from pawl.core.model.verification import Outcome, Phase
 from pawl.core.report.indicators import WRITES_LOST
 from pawl.core.report.proposal import render_comment
@@ -280,6 +281,24 @@ async def test_merge_is_rejected_if_terraform_would_replace_machines_directly(re
     with pytest.raises(Refused, match="Terraform's plan is not allowed: etcd-1"):
         await apply_merged(session, git, repo.at / "dev", terraform)
     assert terraform.applied == 0
+
+
+@virtual
+async def test_terraform_changes_wait_for_the_end_of_a_freeze(repo: Repo) -> None:
+    session, git = repo.session("dev", SimCluster()), Git(repo.at)
+    terraform = FakeTerraform("nothing", repo.at / "dev")
+    new_output = {"output_changes": {"url": {"actions": ["create"], "after": "shop.example"}}}
+    terraform.plans(json.dumps(json.loads(simulated_terraform_plan("nothing")) | new_output))
+    unfrozen, freeze = session.config, Freeze(begin="2000-01-01", until="2099-01-01", reason="Sale")
+    session.config = replace(unfrozen, policy=replace(unfrozen.policy, freeze=(freeze,)))
+    result = await apply_merged(session, git, repo.at / "dev", terraform)
+    assert result
+    assert result.ended
+    assert (result.ended.outcome, terraform.applied) == ("waiting", 0)
+    assert "Sale" in result.ended.why
+    session.config = unfrozen
+    assert await apply_merged(session, git, repo.at / "dev", terraform) is None
+    assert terraform.applied == 1
 
 
 @virtual

@@ -391,6 +391,24 @@ async def test_rollback_that_failed_in_the_rehearsal_is_not_offered() -> None:
     ]
 
 
+@virtual
+async def test_failed_rollback_of_an_earlier_plan_counts_until_a_rehearsal_passes() -> None:
+    cluster = clusters.fast_cluster()
+    upgrade = await crash_upgrade(cluster, clusters.CONTROL_PLANE, "control-plane/", "start")
+    session = cluster.session()
+    await session.clock.sleep(60)
+    (failed,) = FAILED_ROLLBACK.stages
+    passed = replace(failed, status="completed", findings=())
+    target = replace(passed, name="target")
+    earlier = replace(FAILED_ROLLBACK, stages=(target, failed))
+    store(cluster.journal, replace(upgrade, digest="a" * 64), earlier)
+    with pytest.raises(Refused, match="rehearsal"):
+        await planned_rollback(session)
+    later = replace(PASSED, stages=(target, passed), at=1.0)
+    store(cluster.journal, replace(upgrade, digest="b" * 64), later)
+    assert (await planned_rollback(session)).is_rollback
+
+
 @pytest.mark.parametrize("kubeadm", [False, True])
 @virtual
 async def test_failed_rehearsal_also_applies_after_finalization(kubeadm: bool) -> None:

@@ -429,3 +429,20 @@ def test_verification_fails_for_members_on_other_data(rig: Rig) -> None:
     assert rig.pawl("verify", "--revision=3", code=4).count("is at revision 2") == len(HOSTS)
     error = rig.pawl("verify", "--revision=2", "--token=pawl-other", code=4)
     assert error.count("not running on the restored data") == len(HOSTS)
+
+
+def test_snapshot_and_restore_work_with_a_corrupt_journal(rig: Rig) -> None:
+    rig.start(NEW)
+    rig.etcdctl("put", "key", "then")
+    assert rig.values() == {"then"}
+    (rig.at / "state").mkdir()
+    (rig.at / "state/journal.db").write_text("not a database" * 100)
+    saved = json.loads(rig.pawl("snapshot", "-o", "json"))
+    rig.etcdctl("put", "key", "since")
+    assert "it is corrupt" in rig.pawl("restore", saved["path"], "--yes", code=3)
+    assert rig.values() == {"then"}
+    subprocess.run(["git", "init", "-q", rig.at], check=True)
+    added = subprocess.check_output(
+        ["git", "add", "-n", "pawl.yaml", "backups", "state"], cwd=rig.at
+    )
+    assert added == b"add 'pawl.yaml'\n"

@@ -28,11 +28,13 @@ from pawl.app.runs.unfinished_run import close_superseded_run
 from pawl.core.decision.rehearsal_policy import needs_rehearsal
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
-from pawl.core.model.events import Aborted
+from pawl.core.model.events import Aborted, RunEnded
 from pawl.core.model.plan import Plan
 from pawl.core.model.rehearsal import ACCEPT_FAILURE, Rehearsal, Verdict
+from pawl.core.model.run_state import WAITING
 from pawl.core.ports.lock import check_free
 from pawl.core.report.rehearsal import rows as rehearsal_rows
+from pawl.core.scheduling.scheduling import ScheduleDelay, delay_for
 from pawl.infra.git import Commit, Git
 from pawl.infra.terraform_cli.command import Terraform
 
@@ -98,9 +100,18 @@ async def apply_merged(
     revert = await plan_revert(cluster, desired)
     if revert and revert.plan and not revert.is_unfinished:
         require_intended(revert.plan)
+
+    def closed_window() -> ScheduleDelay | None:
+        """Return why Terraform must wait. Like a rollback, a revert ignores the schedule."""
+        return None if revert else delay_for(cluster.config.policy.schedule, 0, cluster.clock.now())
+
     if infrastructure is not None:
         is_applied = await apply_terraform(
-            cluster, infrastructure, before_rollout=True, resuming=bool(unfinished)
+            cluster,
+            infrastructure,
+            before_rollout=True,
+            resuming=bool(unfinished),
+            is_closed=closed_window,
         )
     execute = partial(
         run, cluster, progress=progress, stop_listener=stop_listener, wait=False, probe=probe
@@ -152,12 +163,25 @@ async def apply_merged(
         result = await upgrade() or result
     if infrastructure is None or is_applied or (result is not None and not result.done):
         return result
-    await apply_terraform(cluster, infrastructure, before_rollout=False)
+    if not await apply_terraform(
+        cluster, infrastructure, before_rollout=False, is_closed=closed_window
+    ):
+        return _waiting_for_window(cluster, closed_window(), progress)
     # The apply may have changed a template in another way, such as its OS image.
     groups = [await driver.describe(fresh=True) for driver in cluster.groups.values()]
     if any(machine.outdated for group in groups for machine in group.active):
         return await upgrade() or result
     return result
+
+
+def _waiting_for_window(
+    cluster: Cluster, delay: ScheduleDelay | None, progress: Progress
+) -> RunResult:
+    """Report that the Terraform changes remain for a later job."""
+    why = f"The Terraform changes are not applied yet. {delay.why if delay else ''}".strip()
+    progress.on_message(f"waiting: {why}")
+    ended = RunEnded(at=cluster.clock.now(), run="", outcome=WAITING, why=why)
+    return RunResult(run="", ended=ended, until=delay.until if delay else None)
 
 
 def _require_not_canceled(cluster: Cluster, merge: Commit, plan: Plan) -> None:

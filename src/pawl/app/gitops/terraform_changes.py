@@ -6,6 +6,7 @@ group together. Such a plan is therefore only checked, and is applied after the 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
@@ -60,11 +61,13 @@ async def apply_terraform(
     *,
     before_rollout: bool,
     resuming: bool = False,
+    is_closed: Callable[[], object] = lambda: False,
 ) -> bool:
-    """Apply the merged configuration, and return False if it must wait until after the upgrade.
+    """Apply the merged configuration, and return False if it must wait for the upgrade or a window.
 
     Before a run resumes (`resuming`), a forbidden plan also waits, because the run may have left a
-    machine partly replaced or a group enlarged.
+    machine partly replaced or a group enlarged. `is_closed` returns whether the schedule forbids
+    changes now.
 
     Raises:
         Refused: The policy forbids the plan, or the state belongs to another cluster.
@@ -77,6 +80,7 @@ async def apply_terraform(
         if found.violations and not resuming:
             raise Refused([f"Terraform's plan is not allowed: {v}" for v in found.violations])
         must_wait = bool(found.violations) or (before_rollout and found.affects_groups)
+        must_wait = must_wait or (found.has_changes and bool(is_closed()))
         if found.has_changes and not must_wait:
             await infrastructure.apply()
         else:

@@ -23,6 +23,7 @@ from pawl.core.model.run_state import RunState
 from pawl.core.model.upgrade_record import Part
 from pawl.core.model.version import Minor
 from pawl.core.planning.hops import canary_snapshots, hop_of
+from pawl.core.planning.plan_releases import installed_releases
 from pawl.core.planning.rollback import manual_restore, restore
 from pawl.core.planning.rollback.paths import SNAPSHOT
 from pawl.core.planning.rollback.records import records_of
@@ -45,7 +46,7 @@ async def restorable_snapshots(cluster: Cluster, run: str) -> dict[str, BackupRe
         return {}
     plan, view = found
     needs_restore = {step.phase for step in plan.steps if step.rollback.name == SNAPSHOT}
-    if view.failed_rollbacks(view.plan):  # etcd's snapshot precedes the new API servers.
+    if _has_failed_rehearsal(plan, view):  # etcd's snapshot precedes the new API servers.
         needs_restore.add("etcd")
     steps = {*canary_snapshots(plan).values()} | {
         step.id
@@ -127,6 +128,12 @@ async def _manual_restore(cluster: Cluster, state: ClusterState, snapshot: Backu
     return Restore(snapshot=snapshot, manual_steps=tuple(steps))
 
 
+def _has_failed_rehearsal(upgrade: Plan, view: RunState) -> bool:
+    """Return whether the rollback of a release that the upgrade installs failed in a rehearsal."""
+    failed = view.failed_rollbacks(view.plan)
+    return any(version in failed for _, version in installed_releases(upgrade))
+
+
 def _target_before_restore(upgrade: Plan, view: RunState, state: ClusterState, step: str) -> Target:
     """Return the versions from before the snapshot's hop, for the parts that keep their data."""
     later = tuple(hop_of(upgrade, step).steps)
@@ -136,7 +143,7 @@ def _target_before_restore(upgrade: Plan, view: RunState, state: ClusterState, s
     if release:
         minor, served = Minor.parse(release), rollback_limits.served_minors(state).values()
         newest = max(rollback_limits.api_server_versions(state)).minor_line
-        if max(served) <= minor and not view.failed_rollbacks(view.plan):
+        if max(served) <= minor and not _has_failed_rehearsal(upgrade, view):
             only += ("control-plane",)
         elif newest <= minor + 1:
             only += ("controllers",)

@@ -12,7 +12,7 @@ import msgspec
 from pawl.core.model.actions.action import Action
 from pawl.core.model.actions.groups import SUCCESSORS
 from pawl.core.model.pod_network import NodeResult
-from pawl.core.model.rehearsal import Rehearsal
+from pawl.core.model.rehearsal import Rehearsal, Verdict
 
 ENDED = ("done", "aborted")
 """The final outcomes, after which a run cannot be resumed."""
@@ -194,10 +194,19 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
         return (digest, name) in self.approvals
 
     def failed_rollbacks(self, digest: str) -> frozenset[str]:
-        """Return the Kubernetes versions whose rollback failed in the rehearsal of a plan."""
-        return (
-            self.rehearsals[digest].failed_rollbacks if digest in self.rehearsals else frozenset()
-        )
+        """Return the Kubernetes versions whose rollback failed in the rehearsal of a plan. For a
+        plan without a result, the latest rehearsal of an upgrade to each version counts."""
+        own = self.rehearsals.get(digest)
+        if own and own.verdict is not Verdict.NOT_REHEARSED:
+            return own.failed_rollbacks
+        has_failed: dict[str, bool] = {}
+        for rehearsal in sorted(self.rehearsals.values(), key=lambda each: each.at):
+            # The readiness check of a rollback rehearses no upgrade, and has its own waivers.
+            upgraded = {stage.hop for stage in rehearsal.stages if stage.name == "target"}
+            for stage in rehearsal.stages:
+                if stage.name == "rollback" and stage.status != "skipped" and stage.hop in upgraded:
+                    has_failed[stage.hop] = stage.status == "failed"
+        return frozenset(hop for hop in has_failed if has_failed[hop])
 
     @property
     def done(self) -> tuple[str, ...]:
