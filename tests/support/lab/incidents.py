@@ -57,6 +57,14 @@ def first_command(text: str) -> str:
     return found[1]
 
 
+def advised_rollback(pawl: Pawl) -> list[str]:
+    """Return the arguments of the diagnosis's first command, without those that `pawl` adds."""
+    command = re.sub(r" --config \S+", "", first_command(diagnosis(pawl)))
+    program, *words = shlex.split(command)
+    assert (program, words[0]) == ("pawl", "rollback")
+    return words
+
+
 def is_stated(sentence: str, text: str) -> bool:
     """Return whether a text contains a sentence, wherever its lines are wrapped."""
     return sentence in " ".join(text.split())
@@ -142,9 +150,7 @@ def backup_manifest(cluster: Cluster, pawl: Pawl) -> None:
 
 def repair_as_advised(pawl: Pawl) -> None:
     """Run the first command of the diagnosis, and interrupt it between the repair and the rest."""
-    program, *words = shlex.split(first_command(diagnosis(pawl)))
-    assert (program, words[0]) == ("pawl", "rollback")
-    session = at_terminal(pawl, *words, interrupt_at=AFTER_REPAIR)
+    session = at_terminal(pawl, *advised_rollback(pawl), interrupt_at=AFTER_REPAIR)
     assert session.questions == 1
     assert AFTER_REPAIR in session.text
 
@@ -178,9 +184,7 @@ def three_unrelated_faults(cluster: Cluster, pawl: Pawl) -> None:
                 cluster.ssh("cp-3", f"mv /root/peer.key {PEER_KEY}")
                 cluster.ssh("cp-3", first_command(text))
                 wait("cp-3", lambda: len(served_versions(cluster)) == len(CONTROL_PLANE))
-                program, *words = shlex.split(first_command(diagnosis(pawl)))
-                assert (program, words[0]) == ("pawl", "rollback")
-                session = at_terminal(pawl, *words)
+                session = at_terminal(pawl, *advised_rollback(pawl))
     assert (session.exit_code, session.questions) == (0, 1)
     assert_runs(cluster, OLD)
     for host in CONTROL_PLANE:
