@@ -108,8 +108,8 @@ async def test_warning_of_a_killed_component_is_not_its_error(root: Path) -> Non
         "2027-01-05T21:13:53Z stderr F W0105 21:13:53.09 1 logging.go:55] [core] grpc: "
         'addrConn.createTransport failed to connect to {Addr: "127.0.0.1:2379"}\n'
     )
-    (line,) = (await first_cause(root)).evidence
-    assert line.startswith("No error is known after 4 restarts.")
+    cause = await first_cause(root)
+    assert (cause.component, cause.evidence) == (API, ())
 
 
 async def test_missing_file_is_the_cause_even_if_the_log_cannot_be_read(root: Path) -> None:
