@@ -7,10 +7,12 @@ import pytest
 from pawl.app.planning.goal import Goal
 from pawl.app.planning.plan import plan
 from pawl.core.model.actions import SetEtcdTag
+from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import KubeadmState
 from pawl.core.model.plan import Target
 from pawl.core.model.version import Version
+from pawl.core.planning import overview
 from pawl.core.rules.etcd_tag import tag_change
 from pawl.simulator.cluster import SimCluster
 from support.sim.harness import build_plan, run_plan, virtual
@@ -58,6 +60,20 @@ async def test_tag_is_set_only_if_kubeadm_would_install_another_etcd(
     state = cluster("1.34.3", etcd, tag, recorded=recorded).state()
     change = tag_change(state, target, Version.parse(default) if default else None)
     assert change == (expected and SetEtcdTag(image_tag=expected[0], is_recorded=expected[1]))
+
+
+@pytest.mark.parametrize(("days", "is_renewed"), [(364, True), (3000, False)])
+@virtual
+async def test_renewal_finds_the_certificates_and_never_shortens_them(
+    days: int, is_renewed: bool
+) -> None:
+    sim, path = cluster("1.36.0", "3.6.8"), "/etc/kubernetes/ssl/apiserver.crt"
+    sim.world.kubeadm_settings = KubeadmState(certificates="/etc/kubernetes/ssl")
+    sim.world.hosts["cp-1"].certificates = {path: sim.world.now + days * 86_400.0}
+    upgrade = build_plan(sim, Target(kubernetes="1.36.2"))
+    assert [c.subject for c in upgrade.changes or ()] == [f"cp-1:{path}"] * is_renewed
+    expiry = iso_date(sim.world.now + max(days, 365) * 86_400.0)
+    assert f"the first one expires on {expiry} ({path} on cp-1)" in overview.text(upgrade)
 
 
 @virtual

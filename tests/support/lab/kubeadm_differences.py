@@ -25,7 +25,7 @@ EXPECTED = {
     "kube-proxy's `minReadySeconds`": r"DaemonSet/kube-proxy \.spec\.minReadySeconds",
     "`etcd.local.imageTag`": r"ConfigMap/kubeadm-config .*(local\.imageTag|etcd-image-tag)",
     "The kubelet's `config.yaml`": r"^/var/lib/kubelet/config\.yaml \.",
-    "pawl's records": r"^kube-system/ConfigMap/pawl",
+    "pawl's records": r"^(kube-system/ConfigMap/|/Namespace/)?pawl-",
 }
 """A pattern for each row of "Differences from kubeadm upgrade" in docs/explanation/kubeadm.md."""
 _KINDS = "cm,deploy,ds,svc,sa,roles,rolebindings,clusterroles,clusterrolebindings,nodes,ns"

@@ -105,7 +105,7 @@ def _tag_change(step: Step, action: SetEtcdTag, before: ClusterState) -> Announc
 
 def _renewals(step: Step, before: ClusterState) -> Iterator[AnnouncedChange]:
     host = before.host(step.action.host)
-    for certificate in certificates.renewable(host) if host else ():
+    for certificate in certificates.renewable(host, before) if host else ():
         yield AnnouncedChange(
             step=step.id,
             kind="file",

@@ -115,7 +115,8 @@ def _kubespray_tasks(
     if completed and not is_inventory_updated(plan, events):
         yield (
             'Commit the lines under "Kubespray inventory" before anyone runs a playbook. Replace '
-            "the existing values, and add the others to group_vars/all."
+            "the existing values, and add the others to group_vars/all. A playbook that installs "
+            "an older minor version of etcd stops every etcd member."
         )
     if is_partial or not completed or plan.is_rollback:
         yield (

@@ -33,7 +33,7 @@ def due(host: Host, state: ClusterState, target: Target, config: Config) -> tupl
         and server is not None
         and config.layout.supports.certificate_renewal
     ):
-        return tuple(c for c in certificates.renewable(host) if state.taken_at < c.not_after)
+        return tuple(c for c in certificates.renewable(host, state) if state.taken_at < c.not_after)
     in_scope = target.kubernetes and (not target.only or "control-plane" in target.only)
     if not config.layout.supports.certificate_renewal or server is None or not in_scope:
         return ()
@@ -41,4 +41,6 @@ def due(host: Host, state: ClusterState, target: Target, config: Config) -> tupl
     if current is None or current >= Version.parse(target.kubernetes):
         return ()
     until = state.taken_at + config.policy.limits.certificate_renewal_days * DAY
-    return tuple(c for c in certificates.renewable(host) if state.taken_at < c.not_after < until)
+    return tuple(
+        c for c in certificates.renewable(host, state) if state.taken_at < c.not_after < until
+    )

@@ -45,6 +45,7 @@ def parse_state(text: str, recorded_etcd_tag: str = "") -> KubeadmState:
         root = _parse(text)
         version = _child(root, "kubernetesVersion", _string("")).value
         tag = _child(_child(root, "dns", _mapping()), "imageTag", _string("")).value
+        certificates = _child(root, "certificatesDir", _string("")).value
         etcd = _child(root, "etcd", _mapping())
         external = _child(etcd, "external", _mapping()).value
         etcd_tag = _child(_child(etcd, "local", _mapping()), "imageTag", _string("")).value
@@ -59,6 +60,7 @@ def parse_state(text: str, recorded_etcd_tag: str = "") -> KubeadmState:
         version=parse_reported_version(version) or "",
         coredns=version_of(f"coredns:{tag}") if tag else None,
         disabled_add_ons=tuple(disabled),
+        certificates=certificates,
         external_etcd=bool(external),
         etcd_tag=etcd_tag,
         is_etcd_tag_recorded=bool(etcd_tag) and etcd_tag == recorded_etcd_tag,

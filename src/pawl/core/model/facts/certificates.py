@@ -35,7 +35,7 @@ YEAR = 365 * 86_400.0
 """kubeadm's default certificate validity, in seconds."""
 
 
-def renewable(host: Host) -> tuple[Certificate, ...]:
+def renewable(host: Host, state: ClusterState) -> tuple[Certificate, ...]:
     """Return the host's renewable certificates, excluding the CAs embedded in kubeconfig files."""
     authorities = {c.subject for c in host.certificates if c.where.endswith("/ca.crt")}
     files = {FRONT_PROXY}
@@ -43,6 +43,8 @@ def renewable(host: Host) -> tuple[Certificate, ...]:
         files |= SIGNED_BY_CLUSTER_CA
     if host.component("etcd").pod:
         files |= SIGNED_BY_ETCD_CA
+    if state.kubeadm and (directory := state.kubeadm.certificates.rstrip("/")):
+        files |= {path.replace(f"{_DIRECTORY}/pki/", f"{directory}/") for path in files}
     return tuple(c for c in host.certificates if c.where in files and c.subject not in authorities)
 
 
@@ -65,5 +67,5 @@ def renewed(name: str, state: ClusterState) -> tuple[Certificate, ...]:
     host = state.host(name)
     if host is None:
         return ()
-    old, end = renewable(host), state.taken_at + YEAR
+    old, end = renewable(host, state), state.taken_at + YEAR
     return tuple(replace(c, not_after=end) if c in old else c for c in host.certificates)

@@ -459,6 +459,7 @@ class KubeadmState(Fact, frozen=True, kw_only=True):
         version: Its `kubernetesVersion`, or "" if that is not a version.
         coredns: The version in `dns.imageTag`; "" for any other tag, and None if it is not set.
         disabled_add_ons: The add-ons that kubeadm skips: "coredns" or "kube-proxy".
+        certificates: Its `certificatesDir`, or "". Kubespray changes it.
         external_etcd: Whether it has an `etcd.external` section.
         etcd_tag: Its `etcd.local.imageTag`, or "".
         is_etcd_tag_recorded: Whether pawl set that tag to record a release that it installed.
@@ -468,6 +469,7 @@ class KubeadmState(Fact, frozen=True, kw_only=True):
     version: str = ""
     coredns: str | None = None
     disabled_add_ons: tuple[str, ...] = ()
+    certificates: str = ""
     external_etcd: bool = False
     etcd_tag: str = ""
     is_etcd_tag_recorded: bool = False
