@@ -71,6 +71,11 @@ async def test_valid_flags_that_refer_to_the_host_are_accepted() -> None:
     assert tried.default_etcd >= Version.parse("3.6.0")
 
 
+async def test_etcd_accepts_the_flags_that_kubeadm_generates_for_it() -> None:
+    local = {"imageTag": "3.6.14-0", **arguments(quota_backend_bytes="8589934592")}
+    assert await join(configuration(etcd={"local": local})) == JoiningNode()
+
+
 async def test_each_component_rejects_its_invalid_flag() -> None:
     config = configuration(
         apiServer=arguments(feature_gates="NoSuchGate=true"),
