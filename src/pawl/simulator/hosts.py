@@ -351,7 +351,7 @@ class SimRuntime(SimPort):
             if at == version and any(f.split("=")[0] == name for f in flags)
         )
 
-    async def switch(self, host: str, release: HostRelease, epoch: int) -> None:
+    async def switch(self, host: str, release: HostRelease, epoch: int) -> list[UnannouncedChange]:
         world, found = await self._hosts.changing(host, epoch)
         component, version = release.component, release.version
         target = f"{host}/{component} to {version}"
@@ -363,6 +363,7 @@ class SimRuntime(SimPort):
             found.current[component] = version
             world.changed("switch", target)
         world.trigger("after", "switch", target)
+        return []
 
     async def record_kubelet(self, host: str, release: HostRelease, epoch: int) -> None:
         world = self._process.world

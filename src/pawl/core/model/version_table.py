@@ -84,6 +84,9 @@ addon phase (kubernetes/kubernetes#126032)."""
 KUBEADM_V1BETA4_SINCE = Minor(1, 31)
 """The first kubeadm version that reads and stores its configuration as v1beta4
 (https://kubernetes.io/blog/2024/08/23/kubernetes-1-31-kubeadm-v1beta4/)."""
+KUBEADM_LOCAL_KUBELET_SINCE = Minor(1, 33)
+"""The first kubeadm version that points a control plane node's kubelet at the local API server by
+default (ControlPlaneKubeletLocalMode, kubeadm/phases/upgrade/postupgrade.go)."""
 KUBEADM_INSTANCE_CONFIG_SINCE = Minor(1, 34)
 """The first kubeadm version that moves the CRI socket from kubeadm-flags.env and a Node annotation
 to instance-config.yaml (KEP-4656). Older versions fail without the annotation."""

@@ -64,7 +64,15 @@ from pawl.core.model.plan import Origin, Plan, SkippedCheck, Source, Step, Targe
 from pawl.core.model.release_notes import URGENT
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor, Version
-from pawl.core.planning import add_ons, installer, kubeadm, maintenance, repair, restarts
+from pawl.core.planning import (
+    add_ons,
+    host_files,
+    installer,
+    kubeadm,
+    maintenance,
+    repair,
+    restarts,
+)
 from pawl.core.planning.as_planned import as_planned, leaders, with_lost_workers
 from pawl.core.planning.control_plane import plan_control_plane
 from pawl.core.planning.downgrade import plan_downgrade, reverts_finalization
@@ -400,8 +408,9 @@ def _assemble(draft: Draft, state: ClusterState, steps: tuple[Step, ...]) -> Pla
 
 
 def _complete(plan: Plan, state: ClusterState, config: Config) -> Plan:
-    """Add the API downtime, and validate every name and version before a caller uses them."""
+    """Add the API downtime and the changed files, and validate every name and version."""
     plan = restarts.with_api_downtime(plan, state, config)
+    plan = plan.announcing(host_files.file_changes(plan, state, config.layout))
     try:
         return decode_json(msgspec.json.encode(plan), Plan)
     except (ValueError, msgspec.DecodeError) as error:

@@ -306,11 +306,12 @@ class Runtime(Protocol):
         Read-only."""
         ...
 
-    async def switch(self, host: str, release: HostRelease, epoch: int) -> None:
+    async def switch(self, host: str, release: HostRelease, epoch: int) -> list[UnannouncedChange]:
         """Verify a release's files on the host, and atomically make it the version that the
         component runs at its next start.
 
-        Raises `StepFailed` if a file is missing or has the wrong checksum.
+        Returns the edited files that a package has replaced, which are restored. Raises
+        `StepFailed` if a file is missing or has the wrong checksum.
         """
         ...
 

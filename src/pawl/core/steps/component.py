@@ -435,7 +435,8 @@ async def select_version(
         if running_kubelet:
             running = approved_release(ctx, host, "kubelet", running_kubelet)
             await ctx.ports.runtime.record_kubelet(host, running, epoch)
-        await ctx.ports.runtime.switch(host, selected, epoch)
+        for change in await ctx.ports.runtime.switch(host, selected, epoch):
+            ctx.report_change(change)
 
 
 async def set_flags(ctx: Context, host: Host, component: str, compute_flags: FlagEditor) -> None:

@@ -17,6 +17,8 @@ import pytest
 
 from pawl.core.adapters.hosts import reader
 from pawl.core.adapters.hosts.runtimes.units import DRY_RUN
+from pawl.core.adapters.hosts.ssh import changed_files
+from support.helm_charts import write_files
 
 pytestmark = pytest.mark.system
 
@@ -381,3 +383,51 @@ def test_staged_package_that_is_a_symbolic_link_is_rejected(
     staged.symlink_to(staged.rename(tmp_path / "writable-by-others"))
     assert f"{staged} is a symbolic link" in machine.install("1.37.0").stderr
     assert machine.installed() == before
+
+
+SHIPPED = (
+    "usr/lib/systemd/system/kubelet.service",
+    "usr/lib/systemd/system/kubelet.service.d/10-kubeadm.conf",
+    "etc/containerd/config.toml",
+)
+
+
+@pytest.mark.parametrize("edited", SHIPPED)
+@pytest.mark.parametrize("fails", [False, True])
+def test_package_replaces_only_the_files_that_were_not_edited(
+    machine: Machine, edited: str, fails: bool
+) -> None:
+    root, kubeconfig = machine.at / "root", "etc/kubernetes/kubelet.conf"
+    for version in ("1.36.0", "1.37.0"):
+        write_files(machine.at / f"kubelet-{version}", dict.fromkeys(SHIPPED, version))
+    script = machine.at / "kubelet-1.37.0/DEBIAN/postinst"
+    write_files(script.parent, {"postinst": f"#!/bin/sh\nrm {root}/{kubeconfig}\nexit {fails:d}\n"})
+    script.chmod(0o755)
+    for version in ("1.36.0", "1.37.0"):
+        machine.package("kubelet", version)
+    assert machine.install("1.36.0").stdout == ""
+    write_files(root, {edited: "password=hunter2", kubeconfig: "key"})
+    (root / kubeconfig).chmod(0o600)
+
+    result = machine.install("1.37.0")
+
+    assert result.returncode == (74 if fails else 0)
+    expected = dict.fromkeys(SHIPPED, "1.37.0") | {edited: "password=hunter2", kubeconfig: "key"}
+    assert {name: (root / name).read_text() for name in expected} == expected
+    assert (root / kubeconfig).stat().st_mode & 0o777 == 0o600
+    reported = {change.subject for change in changed_files("h1", result.stdout)}
+    assert reported == (set() if fails else {f"h1:{root / n}" for n in (edited, kubeconfig)})
+    assert "hunter2" not in result.stdout + result.stderr
+    assert not (machine.at / "var/epoch.files").exists()
+
+
+def test_package_does_not_recreate_a_deleted_configuration_file(machine: Machine) -> None:
+    for version in ("1.7.0", "2.0.0"):
+        write_files(
+            machine.at / f"containerd-{version}", {SHIPPED[2]: "disabled_plugins = ['cri']"}
+        )
+        machine.package("containerd", version)
+    assert machine.install("1.7.0").returncode == 0
+    (config := machine.at / "root" / SHIPPED[2]).unlink()
+    assert machine.install("2.0.0").stdout == f"pawl-file restored {config}\n"
+    assert not config.exists()

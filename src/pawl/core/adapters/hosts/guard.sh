@@ -227,13 +227,106 @@ install_debs() {
 	return "$result"
 }
 
+# package_digests PACKAGE...: print "DIGEST PATH" for each file of the installed versions of these packages.
+package_digests() {
+	for package; do
+		case $package in
+		*.rpm) rpm -q --qf '[%{FILEDIGESTS} %{FILENAMES}\n]' -- "${package%.rpm}" ;;
+		*)
+			dpkg-query --control-show "${package%.deb}" md5sums | sed 's,  , /,'
+			dpkg-query -W -f '${Conffiles}\n' "${package%.deb}" | sed 's,^ \(/.*\) \([0-9a-f]\{32\}\).*,\2 \1,'
+			;;
+		esac || true
+	done 2>/dev/null | sed -n '/^[0-9a-f]\{32,\} \//p'
+}
+
+# host_files: print the small files of the packages, and the configuration files that kubeadm or a package's script can replace.
+# Other files in these directories, such as an audit log, can change at any time.
+host_files() (
+	cd -- "${DPKG_ROOT:-/}"
+	{
+		cut -d' ' -f2- "$copies/digests" | grep -v 'bin/' || true
+		printf '/%s\n' etc/kubernetes/*.conf etc/kubernetes/manifests/*.yaml etc/containerd/*.toml var/lib/kubelet/*.yaml \
+			var/lib/kubelet/*.env etc/systemd/system/kubelet.service etc/systemd/system/kubelet.service.d/*.conf \
+			etc/systemd/system/containerd.service etc/systemd/system/containerd.service.d/*.conf
+	} | sed "s,^,${DPKG_ROOT-}," | tr '\n' '\0' | xargs -0 sh -c 'find -L "$@" -prune -type f -size -1000k' sh 2>/dev/null || true
+)
+
+# is_package_file PATH COPY: succeed if the file belongs to a package and the operator has not edited it. A file that a new
+# package adds counts too, unless the operator had deleted it from /etc.
+is_package_file() {
+	name=${1#"${DPKG_ROOT-}"}
+	if [ -e "$2" ]; then
+		grep -qxF -e "$(md5sum <"$2" | cut -d' ' -f1) $name" -e "$(digest "$2") $name" "$copies/digests"
+	elif cut -d' ' -f2- "$copies/digests" | grep '^/etc/' | grep -qxF -- "$name"; then
+		return 1
+	fi
+}
+
+# is_kubeadm_file PATH: succeed if kubeadm migrates the file. pawl compares the first two itself (kubelet_files.py).
+is_kubeadm_file() {
+	case $1 in
+	*/kubelet/config.yaml | */kubelet/kubeadm-flags.env | */kubelet/instance-config.yaml | */kubernetes/kubelet.conf) return 0 ;;
+	esac
+	return 1
+}
+
+copy_of() { printf '%s/%s' "$copies" "$(printf %s "$1" | tr / '|')"; }
+
+save_files() { # [PACKAGE...]
+	mkdir -m 0700 -- "$copies" && package_digests "$@" >"$copies/digests" && host_files >"$copies/list" || return
+	while IFS= read -r file; do cp -pL -- "$file" "$(copy_of "$file")" || return; done <"$copies/list"
+}
+
+# restore_files IS_EXPECTED: revert each saved file that has changed, unless the function accepts its path. Prints
+# "pawl-file restored|created PATH". A file that kubeadm has created stays, because the new version may need it.
+restore_files() {
+	host_files | sort -u - "$copies/list" | while IFS= read -r file; do
+		copy=$(copy_of "$file")
+		[ ! -e "$copy" ] || [ ! -e "$file" ] || [ "$(sha256sum <"$copy")" != "$(sha256sum <"$file")" ] || continue
+		! "$1" "$file" "$copy" </dev/null || continue
+		if [ -e "$copy" ]; then
+			target=$(readlink -m -- "$file")
+			new=${target%/*}/.${target##*/}.pawl # the kubelet ignores dot files
+			mkdir -p -- "${new%/*}"
+			cp -p -- "$copy" "$new"
+			copy_label "$file" "$new"
+			flush "$new"
+			mv -f -- "$new" "$target"
+			echo "pawl-file restored $file"
+		elif [ "$1" = is_package_file ]; then
+			rm -f -- "$file"
+			echo "pawl-file restored $file"
+		else
+			echo "pawl-file created $file"
+		fi
+	done
+}
+
+# keeping_files IS_EXPECTED PACKAGES COMMAND...: run a command, and then `restore_files` even if it fails. The copies never
+# leave the host. If they cannot be saved, the command runs anyway, because a full disk must not prevent a rollback.
+keeping_files() {
+	copies=$epoch_file.files is_expected=$1 outcome=0 changed="pawl-file unsaved $epoch_file.files"
+	rm -rf -- "$copies"
+	# shellcheck disable=SC2086
+	save_files $2 2>/dev/null || rm -rf -- "$copies"
+	shift 2
+	"$@" & # `||` would disable `set -e` in a function
+	wait $! || outcome=$?
+	[ ! -e "$copies" ] || changed=$(restore_files "$is_expected") # printing could fail on a lost connection
+	rm -rf -- "$copies"
+	[ "$outcome" = 0 ] || exit "$outcome"
+}
+
 # install_packages DIRECTORY PACKAGE...: verify DIRECTORY against the SHA-256 list on stdin, and install its packages.
 install_packages() {
 	verify "$1"
 	cd -- "$1"
 	shift
-	case $1 in *.rpm) install_rpms "$@" ;; *) install_debs "$@" ;; esac
+	case $1 in *.rpm) install=install_rpms ;; *) install=install_debs ;; esac
+	keeping_files is_package_file "$*" "$install" "$@"
 	systemctl daemon-reload
+	[ -z "$changed" ] || printf '%s\n' "$changed"
 }
 
 # reinstall COMPONENT DIRECTORY: install the recorded packages. If that fails, install their verified binaries instead,
@@ -816,10 +909,11 @@ kubeadm) # DIRECTORY ARG...: verify and run the kubeadm in DIRECTORY, and print 
 	printf '%s\n' "$input" | while read -r name content && [ -n "$name" ]; do
 		printf '%s\n' "$content" | base64 -d >"./${name##*/}"
 	done
-	"$binary" "$@" >"$log" 2>&1 </dev/null ||
-		fail 74 "kubeadm $* failed. $(end_of_log)"
+	run_kubeadm() { "$binary" "$@" >"$log" 2>&1 </dev/null || fail 74 "kubeadm $* failed. $(end_of_log)"; }
+	keeping_files is_kubeadm_file '' run_kubeadm "$@"
 	rm -rf -- "$work"
 	cat -- "$log"
+	[ -z "$changed" ] || printf '%s\n' "$changed"
 	;;
 renew) # renew all kubeadm-managed certificates on this host with the installed kubeadm
 	command -v kubeadm >/dev/null || fail 78 "kubeadm is not installed on the host"

@@ -25,6 +25,7 @@ from pawl.core.adapters.hosts import crash_evidence, hashing, scripts, v2_store
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.remote_output import RemoteResult
 from pawl.core.adapters.hosts.responses import parsing_output_of
+from pawl.core.model.changes import UnannouncedChange
 from pawl.core.model.errors import (
     CheckExpired,
     Fenced,
@@ -65,6 +66,12 @@ _READ = 'for file; do [ ! -e "$file" ] || { printf +; exec cat -- "$file"; }; do
 _PENDING_CHANGE = re.compile(
     r"^(stopped|drained) ([\w.:@-]+) (\d{1,10}) ?([\w.+-]*)$", re.MULTILINE
 )
+_FILE_OUTCOMES = {
+    "restored": "~ its content",
+    "created": "+ the whole file",
+    "unsaved": "~ unknown, because pawl could not save the host's files there",
+}
+_CHANGED_FILE = re.compile(rf"^pawl-file ({'|'.join(_FILE_OUTCOMES)}) (/.{{1,500}})$", re.MULTILINE)
 _UPTIME = re.compile(r"(\d{1,12}\.\d\d) ")
 _EPOCH = re.compile(r"\d{1,10}\n")
 """Strict patterns for the output of guard.sh, because output from a host is not trusted."""
@@ -437,6 +444,19 @@ class SshHosts:
         old = "absent" if before is None else hashlib.sha256(before.encode()).hexdigest()
         new = hashlib.sha256(after.encode()).hexdigest()
         await self.guarded(host, epoch, "write", path, old, new, stdin=after)
+
+
+def changed_files(host: str, output: str) -> list[UnannouncedChange]:
+    """Return the files that the guard reports after a package installation or kubeadm. Their
+    content stays on the host, because units and kubeconfigs can contain credentials."""
+    return [
+        UnannouncedChange(
+            subject=f"{host}:{single_line(path)}",
+            diff=(_FILE_OUTCOMES[outcome],),
+            is_restored=outcome == "restored",
+        )
+        for outcome, path in _CHANGED_FILE.findall(output)
+    ]
 
 
 def _stdout_or_raise(host: str, argv: Sequence[str], result: RemoteResult) -> str:

@@ -10,15 +10,16 @@ from contextlib import suppress
 from pawl.core.adapters.hosts import hashing
 from pawl.core.adapters.hosts.runtimes import images
 from pawl.core.adapters.hosts.runtimes.manifest import Manifest
-from pawl.core.adapters.hosts.ssh import SshHosts
+from pawl.core.adapters.hosts.ssh import SshHosts, changed_files
 from pawl.core.adapters.kube import kubeadm_config
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
-from pawl.core.adapters.kubeadm import cluster, commands, objects
+from pawl.core.adapters.kubeadm import cluster, commands, kubelet_files, objects
 from pawl.core.adapters.kubeadm.preview import Preview
 from pawl.core.adapters.kubeadm.rendering import Renderer, installed_kubeadm
 from pawl.core.formats import package_sources
 from pawl.core.model.actions import StageImages
 from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
+from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts import flags, kubeadm_flags
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.settings.layout import KUBELET_CONFIG, LayoutConfig
@@ -73,8 +74,8 @@ class LiveKubeadm:
         if part == "apply" and update:
             return await self._apply(host, release, update, epoch)
         if part in ("apply", "node"):
-            await self._run(host, part, release, epoch)
-        elif update:
+            return await self._run(host, part, release, epoch)
+        if update:
             # kubeadm's own update would start pods without the operator's settings.
             await self._saved.save(host, part, objects.SavedUpdate(update), epoch)
             await self.write(update)
@@ -126,25 +127,55 @@ class LiveKubeadm:
         between does not mistake kubeadm's defaults for the operator's settings.
         """
         await self._saved.save(host, "apply", objects.SavedUpdate(update, overwritten=True), epoch)
-        await self._run(host, "apply", release, epoch)
-        restored = await objects.restore(self._client, update.after)
+        restored = await self._run(host, "apply", release, epoch)
+        restored += await objects.restore(self._client, update.after)
         await self._saved.save(host, "apply", objects.SavedUpdate(update), epoch)
         return restored
 
-    async def _run(self, host: str, part: KubeadmPart, release: HostRelease, epoch: int) -> None:
-        version = release.version
-        before = await self._hosts.read_file(host, kubeadm_flags.FILE) or ""
-        if (after := kubeadm_flags.without_removed_flags(before, version)) != before:
-            await self._hosts.write_file(host, kubeadm_flags.FILE, before, after, epoch)
-        config = await self._hosts.read_file(host, KUBELET_CONFIG) or ""
+    async def _run(
+        self, host: str, part: KubeadmPart, release: HostRelease, epoch: int
+    ) -> list[UnannouncedChange]:
+        """Run kubeadm, and return its unannounced changes to the host's files."""
+        version, before = release.version, await self._kubelet_files(host)
+        text = before[kubeadm_flags.FILE]
+        if (edited := kubeadm_flags.without_removed_flags(text, version)) != text:
+            await self._hosts.write_file(host, kubeadm_flags.FILE, text, edited, epoch)
+            before[kubeadm_flags.FILE] = edited
+        config = before[KUBELET_CONFIG]
         files = commands.kubelet_patch(config) if commands.takes_patches(version) else {}
         if commands.needs_config_file(part, version):
             files[commands.CONFIG_FILE] = await self._config_file(host, version)
         lines = (f"{n} {base64.b64encode(text.encode()).decode()}\n" for n, text in files.items())
         stdin = f"{''.join(lines)}\n{hashing.format_checksums(release.files)}"
-        for arguments in commands.arguments(part, version):
-            argv = ("kubeadm", self._directory(version), *arguments)
-            await self._hosts.guarded(host, epoch, *argv, stdin=stdin, timeout=KUBEADM_SECONDS)
+        changes = []
+        try:
+            for arguments in commands.arguments(part, version):
+                argv = ("kubeadm", self._directory(version), *arguments)
+                output = await self._hosts.guarded(
+                    host, epoch, *argv, stdin=stdin, timeout=KUBEADM_SECONDS
+                )
+                changes += changed_files(host, output)
+        except StepFailed as error:
+            # The next attempt would mistake kubeadm's files for the operator's.
+            if not isinstance(error, Temporary):  # Otherwise, an earlier kubeadm may still run.
+                await self._restore_kubelet_files(host, before, epoch)
+            raise
+        return changes + await self._restore_kubelet_files(host, before, epoch)
+
+    async def _kubelet_files(self, host: str) -> dict[str, str]:
+        return {path: await self._hosts.read_file(host, path) or "" for path in kubelet_files.PATHS}
+
+    async def _restore_kubelet_files(
+        self, host: str, before: dict[str, str], epoch: int
+    ) -> list[UnannouncedChange]:
+        after, changes = await self._kubelet_files(host), []
+        for path, (text, diff) in kubelet_files.expected_files(before, after).items():
+            if before[path] and after[path] != text:
+                await self._hosts.write_file(host, path, after[path], text, epoch)
+                subject = f"{host}:{path}"
+                if diff:  # Otherwise, kubeadm has only removed the comments and the formatting.
+                    changes.append(UnannouncedChange(subject=subject, diff=diff, is_restored=True))
+        return changes
 
     async def _config_file(self, host: str, version: str) -> str:
         node = (await self._hosts.connections.inventory.find(host)).node_name

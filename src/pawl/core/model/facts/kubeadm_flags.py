@@ -12,6 +12,8 @@ from pawl.core.model.version_table import KUBEADM_KUBELET_FLAGS_REMOVED
 FILE = "/var/lib/kubelet/kubeadm-flags.env"
 """Where `kubeadm init` and `join` write flags (kubeadm `app/constants`)."""
 INSTANCE_CONFIG = "/var/lib/kubelet/instance-config.yaml"
+KUBECONFIG = "/etc/kubernetes/kubelet.conf"
+SOCKET_FLAG, SOCKET_FIELD = "--container-runtime-endpoint", "containerRuntimeEndpoint"
 
 
 def takes_out(minor: str, flag: str) -> bool:
@@ -30,9 +32,14 @@ def without_removed_flags(text: str, version: str) -> str:
     """Return the content of kubeadm-flags.env without the flags that an upgrade to `version`
     removes."""
     for name in (n for n in KUBEADM_KUBELET_FLAGS_REMOVED if takes_out(version, n)):
-        value = r"""(?:\\"[^"]*\\"|[^\s"'])*"""
-        text = re.sub(rf"[ \t]*--{name}(?:=|[ \t]+(?!-)){value}", "", text)
+        text = without_flag(text, f"--{name}")
     return text
+
+
+def without_flag(text: str, flag: str) -> str:
+    """Return the content of kubeadm-flags.env without a flag and its value."""
+    value = r"""(?:\\"[^"]*\\"|[^\s"'])*"""
+    return re.sub(rf"[ \t]*{flag}(?:=|[ \t]+(?!-)){value}", "", text)
 
 
 def cri_socket(instance_config: str) -> str:
@@ -44,12 +51,11 @@ def cri_socket(instance_config: str) -> str:
 
 def with_cri_socket(text: str, socket: str) -> str:
     """Return the content of kubeadm-flags.env with a flag for the CRI socket, unless it has one."""
-    flag = "--container-runtime-endpoint"
-    if flag in text:
+    if SOCKET_FLAG in text:
         return text
     return re.sub(
         r'(?<=^KUBELET_KUBEADM_ARGS=").*(?="$)',
-        lambda others: f"{flag}={socket} {others[0]}".rstrip(),
+        lambda others: f"{SOCKET_FLAG}={socket} {others[0]}".rstrip(),
         text,
         flags=re.MULTILINE,
     )

@@ -27,6 +27,7 @@ from pawl.core.adapters.hosts.runtimes.manifest import Manifest
 from pawl.core.adapters.hosts.runtimes.pods import CRICTL_PRELUDE
 from pawl.core.adapters.hosts.runtimes.units import Units
 from pawl.core.adapters.hosts.ssh import SshHosts
+from pawl.core.model.changes import UnannouncedChange
 from pawl.core.model.errors import CheckExpired, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import FileChecksums
 from pawl.core.model.facts.flags import value_of
@@ -182,7 +183,7 @@ class StaticPods:
             return tuple(filter(None, map(flagcheck.strip_environment_errors, output)))
         return output
 
-    async def switch(self, host: str, release: HostRelease, epoch: int) -> None:
+    async def switch(self, host: str, release: HostRelease, epoch: int) -> list[UnannouncedChange]:
         component, version = release.component, release.version
         directory = self._directory(component, version)
         checksums = hashing.format_checksums(release.files)
@@ -196,8 +197,8 @@ class StaticPods:
             changed = manifest.with_image(await self._image(host, manifest, version))
             await self._require_verified_image(host, changed)
             await self._stage_manifest(host, manifest, changed, epoch)
-            return
-        await self._units.switch(host, release, epoch)
+            return []
+        return await self._units.switch(host, release, epoch)
 
     async def record_kubelet(self, host: str, release: HostRelease, epoch: int) -> None:
         await self._units.record_kubelet(host, release, epoch)

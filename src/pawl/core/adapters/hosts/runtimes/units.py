@@ -20,10 +20,11 @@ from pawl.core.adapters.artifacts.catalog import RELEASED_WITH
 from pawl.core.adapters.hosts import flagcheck, hashing, scripts, unit_reader
 from pawl.core.adapters.hosts.runtimes import containerd
 from pawl.core.adapters.hosts.runtimes.transfers import Transfers
-from pawl.core.adapters.hosts.ssh import SshHosts
+from pawl.core.adapters.hosts.ssh import SshHosts, changed_files
 from pawl.core.formats.host_config import unit_edits
 from pawl.core.formats.host_config.units import Unit
 from pawl.core.model.binaries import contains_files
+from pawl.core.model.changes import UnannouncedChange
 from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.cluster import FileChecksums
@@ -284,7 +285,7 @@ class Units:
             component, flags, result.code, f"{result.out}\n{result.err}"
         )
 
-    async def switch(self, host: str, release: HostRelease, epoch: int) -> None:
+    async def switch(self, host: str, release: HostRelease, epoch: int) -> list[UnannouncedChange]:
         directory = posixpath.join(self._layout.root, release.component)
         command = ["switch", directory, release.version]
         if self.delivery(release.component) == "packages":
@@ -301,9 +302,12 @@ class Units:
             stdin=hashing.format_checksums(release.files),
             timeout=hashing.TIMEOUT_SECONDS,
         )
+        return []
 
-    async def _install_packages(self, host: str, release: HostRelease, epoch: int) -> None:
-        await self._hosts.guarded(
+    async def _install_packages(
+        self, host: str, release: HostRelease, epoch: int
+    ) -> list[UnannouncedChange]:
+        output = await self._hosts.guarded(
             host,
             epoch,
             "package",
@@ -312,6 +316,7 @@ class Units:
             stdin=hashing.format_checksums(release.files),
             timeout=self._timeouts.stage,
         )
+        return changed_files(host, output)
 
     async def set_flags(
         self, host: str, component: str, flags: Sequence[str], epoch: int, grace: int = 0
