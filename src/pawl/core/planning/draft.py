@@ -229,6 +229,8 @@ class Draft:
         )
         if action.node:
             seconds = max(seconds, float(self.min_drain_seconds))
+        if action.maintenance.containerd:
+            why += " Removes the sandboxes of the remaining pods before containerd changes."
         self._assert_invariants(step_id, action)
         self.steps.append(
             Step(

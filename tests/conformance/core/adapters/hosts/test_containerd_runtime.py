@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import shutil
 import subprocess
@@ -16,11 +17,14 @@ from typing import TypeVar
 import anyio
 import pytest
 
+from lab.archive import layer, runtime_files
+from lab.kubeadm.releases import CRICTL
 from lab.machines.host import containerd_version
 from lab.versions import CONTAINERD as NEW
-from pawl.core.adapters.artifacts.catalog import RELEASED_WITH
+from pawl.core.adapters.artifacts.catalog import RELEASED_WITH, Platform
 from pawl.core.adapters.hosts import Connections, HostReader, Inventory, SshHosts, Units
 from pawl.core.adapters.hosts.runtimes import containerd
+from pawl.core.adapters.kube.pod_copy import COMMAND
 from pawl.core.model.errors import Fenced, StepFailed
 from pawl.core.model.facts.cluster import Host
 from pawl.core.model.settings.access import SshConfig
@@ -37,6 +41,7 @@ T = TypeVar("T")
 NAMES = RELEASED_WITH["containerd"]
 HOST = HostConfig(name="h1", address="127.0.0.1", roles=("worker",))
 CRI = 'plugins."io.containerd.grpc.v1.cri"'
+PAUSE = "registry.example/pause:1"
 PASSWORD = "s3cr3t-of-the-registry"
 MIRROR = f'[{CRI}.registry.mirrors."docker.io"]\nendpoint = ["https://mirror.example"]\n'
 LOGIN = f'[{CRI}.registry.configs."r.example".auth]\nusername = "me"\npassword = "{PASSWORD}"\n'
@@ -126,7 +131,7 @@ class Node:
             f'[grpc]\naddress = "{self.base}/sock"\n'
             '[plugins."io.containerd.nri.v1.nri"]\ndisable = true\n'
             f'[{CRI}.containerd]\nsnapshotter = "native"\n'
-            f'[{CRI}.cni]\nconf_dir = "{self.base}/cni"\n{more}'
+            f'[{CRI}.cni]\nconf_dir = "{self.base}/cni"\nbin_dir = "{self.base}/plugins"\n{more}'
         )
         argv = [self.binary, "--config", self.config]
         path = {"PATH": f"{self.binary.parent}:/usr/sbin:/usr/bin"}
@@ -161,6 +166,13 @@ def new_binaries(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def node(server: SshConfig, new_binaries: Path) -> Iterator[Node]:
     with tempfile.TemporaryDirectory() as base:  # short, because it contains sockets
         yield Node(server, Path(base), new_binaries)
+
+
+@pytest.fixture
+def old_node(server: SshConfig) -> Iterator[Node]:
+    """A host that keeps the installed containerd."""
+    with tempfile.TemporaryDirectory() as base:
+        yield Node(server, Path(base), Path("/usr/bin"))
 
 
 @pytest.mark.parametrize(
@@ -326,3 +338,88 @@ def test_containers_get_their_stop_signal_and_no_task_remains(node: Node, upgrad
         node.run(lambda h: containerd.stop_containers(h, "h1", 5))
         assert node.ctr("tasks", "ls", "-q").stdout == ""
     assert (rootfs / "terminated").exists()
+
+
+CNI_PLUGIN = """#!/bin/sh
+[ "$CNI_COMMAND" != DEL ] || [ "${0##*/}" = loopback ] || {
+    cat >BASE/deleted
+    BASE/bin/ctr -a BASE/sock -n k8s.io tasks ls >BASE/tasks
+}
+echo '{"cniVersion": "0.3.1", "interfaces": [{"name": "eth0", "sandbox": "x"}],
+    "ips": [{"version": "4", "address": "192.0.2.2/24", "interface": 0}]}'
+"""
+"""Records the request that deletes a pod's network, and the tasks that run at that time."""
+
+
+def install_pod_network(node: Node) -> None:
+    plugin = {"type": "recorder", "capabilities": {"portMappings": True}}
+    network = {"cniVersion": "0.3.1", "name": "test", "plugins": [plugin]}
+    for directory in ("cni", "plugins"):
+        (node.base / directory).mkdir()
+    (node.base / "cni/test.conflist").write_text(json.dumps(network))
+    for name in ("loopback", "recorder"):
+        (node.base / "plugins" / name).write_text(CNI_PLUGIN.replace("BASE", str(node.base)))
+        (node.base / "plugins" / name).chmod(0o755)
+
+
+def import_pause_image(node: Node) -> None:
+    files = {str(file): file.read_bytes() for file in runtime_files(Path("/usr/bin/sleep"))}
+    content = layer(files)
+    configuration = {
+        "architecture": Platform.here().arch,
+        "os": "linux",
+        "config": {"Entrypoint": ["/usr/bin/sleep", "600"]},
+        "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(content).hexdigest()}"]},
+    }
+    manifest = [{"Config": "config", "RepoTags": [PAUSE], "Layers": ["layer"]}]
+    archive = {
+        "manifest.json": json.dumps(manifest).encode(),
+        "config": json.dumps(configuration).encode(),
+        "layer": content,
+    }
+    (node.base / "pause.tar").write_bytes(layer(archive))
+    imported = node.ctr("images", "import", "--snapshotter=native", f"{node.base}/pause.tar")
+    assert imported.returncode == 0, imported.stderr
+
+
+@pytest.mark.parametrize("has_crictl", [False, True])
+def test_host_ports_are_released_while_the_network_agent_runs(
+    old_node: Node, has_crictl: bool
+) -> None:
+    node = old_node
+    binary = binaries("crictl", CRICTL, node.base / ("bin" if has_crictl else "tools")) / "crictl"
+
+    def crictl(*words: str | Path) -> subprocess.CompletedProcess[str]:
+        argv = [binary, "--runtime-endpoint", f"unix://{node.base}/sock", "--timeout=60s", *words]
+        return subprocess.run(argv, capture_output=True, text=True, check=False, timeout=120)
+
+    def run_pod(name: str, uid: str, **fields: object) -> str:
+        metadata = {"name": name, "namespace": "edge", "uid": uid}
+        pod = {"metadata": metadata, "labels": {"io.kubernetes.pod.uid": uid}, **fields}
+        (node.base / name).write_text(json.dumps(pod))
+        started = crictl("runp", node.base / name)
+        assert started.returncode == 0, started.stderr
+        return started.stdout.strip()
+
+    install_pod_network(node)
+    with node.daemon(f'[{CRI}]\nsandbox_image = "{PAUSE}"\nrestrict_oom_score_adj = true\n'):
+        node.run(lambda h: containerd.require_cri(h, "h1"))
+        import_pause_image(node)
+        try:
+            host_network = {"security_context": {"namespace_options": {"network": 2}}}
+            agent = run_pod("agent", "a", linux=host_network)
+            ports = [{"container_port": 443, "host_port": 8443}]
+            gateway = run_pod("gateway", "b", port_mappings=ports)
+
+            # The check of a last Ready pod relies on this error naming the command.
+            copy = {"metadata": {"name": "copy"}, "image": {"image": PAUSE}, "command": [COMMAND]}
+            (node.base / "copy").write_text(json.dumps(copy))
+            container = crictl("create", gateway, node.base / "copy", node.base / "gateway")
+            assert crictl("start", container.stdout.strip()).returncode != 0
+            status = json.loads(crictl("inspect", container.stdout.strip()).stdout)["status"]
+            assert (status["reason"], COMMAND in status["message"]) == ("StartError", True)
+        finally:
+            node.run(lambda h: containerd.stop_containers(h, "h1", 5))
+        assert node.ctr("containers", "ls", "-q").stdout == ""
+    assert "8443" in (node.base / "deleted").read_text()
+    assert agent in (node.base / "tasks").read_text()

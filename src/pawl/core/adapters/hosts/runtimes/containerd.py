@@ -7,6 +7,7 @@ the result of that conversion, which pawl checks before it stops anything.
 
 from __future__ import annotations
 
+import logging
 import tomllib
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -14,12 +15,13 @@ from typing import Any
 from pawl.core.adapters.hosts import scripts
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.model.errors import StepFailed
+from pawl.core.model.plural import counted
 from pawl.core.model.text import single_line
 from pawl.core.model.version import Version, printed_version
 
 SCRIPT = scripts.load("containerd")
-SCRIPT_SECONDS = 150.0
-"""The timeout for the script, whose own waits add up to at most 120 s."""
+SCRIPT_SECONDS = 200.0
+"""The timeout for the script, whose own waits add up to at most 165 s."""
 GRACE_SECONDS = 30
 """Seconds for containers to exit after their stop signal: the default grace period of a pod."""
 CRI_PLUGINS = (
@@ -67,13 +69,24 @@ async def binary_path(hosts: SshHosts, host: str) -> str:
 
 
 async def stop_containers(hosts: SshHosts, host: str, epoch: int) -> None:
-    """Terminate all Kubernetes containers on a host whose kubelet is stopped.
+    """Terminate all Kubernetes containers and remove their sandboxes. The kubelet must be stopped.
 
     Containers outlive containerd, but only the next minor version is guaranteed to support their
-    shims (containerd's RELEASES.md, "Upgrade Path"), and an older version is not.
+    shims (containerd's RELEASES.md, "Upgrade Path"), and an older version is not. Another version
+    may also be unable to tear down a sandbox's network (containerd issue 7843).
+
+    A sandbox that cannot be removed is left to the kubelet. Its CNI plugin may need the API server,
+    which is stopped on a control plane node, and a broken containerd must remain replaceable.
     """
     arguments = (SCRIPT, "stop-containers", str(GRACE_SECONDS))
-    await hosts.guarded(host, epoch, "script", *arguments, timeout=SCRIPT_SECONDS)
+    output = await hosts.guarded(host, epoch, "script", *arguments, timeout=SCRIPT_SECONDS)
+    if remaining := output.split():
+        logging.getLogger("pawl.ssh").warning(
+            "Could not remove the sandbox of %s on %s through the CRI, which needs crictl or curl. "
+            "Check the host ports of its DaemonSets after the upgrade.",
+            counted(len(remaining), "pod"),
+            host,
+        )
 
 
 async def require_cri(hosts: SshHosts, host: str) -> None:
