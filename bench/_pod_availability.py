@@ -80,6 +80,8 @@ class PodAvailability:
     def record_event(self, at: float, kind: str, item: dict[str, Any]) -> None:
         """Process one pod watch event ("ADDED", "MODIFIED" or "DELETED") received at `at`."""
         self.advance_to(at)
+        if item["metadata"]["name"].startswith("pawl-image-check-"):
+            return  # A test copy runs no code.
         if kind == "DELETED":
             if (deleted := self.pods.pop(item["metadata"]["uid"], None)) is not None:
                 self._record_exit(at, deleted)

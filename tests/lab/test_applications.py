@@ -23,7 +23,7 @@ from support.lab.pawl_process import PawlRun
 from support.versions import OLD
 
 WORKERS = ("worker-1", "worker-2")
-NODE_PORTS = {"store": 30090, "single": 30091}
+NODE_PORTS = {"store": 30090, "single": 30091, "pair": 30092}
 SERVICE = """
 apiVersion: v1
 kind: Service
@@ -80,6 +80,28 @@ spec:
     spec:
       containers:
       - name: single
+        image: pawl.lab/web:1
+        env: [{name: DRAIN, value: 10s}]
+        readinessProbe:
+          {httpGet: {path: /readyz, port: 8080}, initialDelaySeconds: 3, periodSeconds: 1}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: pair}
+spec:
+  replicas: 2
+  selector: {matchLabels: {app: pair}}
+  template:
+    metadata: {labels: {app: pair}}
+    spec:
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - weight: 100
+            podAffinityTerm:
+              {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: pair}}}
+      containers:
+      - name: pair
         image: pawl.lab/web:1
         env: [{name: DRAIN, value: 10s}]
         readinessProbe:
@@ -142,9 +164,9 @@ def pods(cluster: Cluster) -> list[Any]:
 
 
 def are_pods_ready(cluster: Cluster) -> bool:
-    """Return whether the five pods of `store`, `single` and `cni` are Ready."""
+    """Return whether the seven pods of `store`, `single`, `pair` and `cni` are Ready."""
     statuses = (s for pod in pods(cluster) for s in pod["status"].get("containerStatuses", ()))
-    return [status["ready"] for status in statuses] == [True] * 5
+    return [status["ready"] for status in statuses] == [True] * 7
 
 
 def request(cluster: Cluster, application: str) -> str:
@@ -214,7 +236,7 @@ def cluster(shared_cluster: Cluster) -> Cluster:
     kubectl(cluster, "apply", "-f", "/root/applications.yaml")
     kubectl(cluster, "uncordon", *WORKERS)
     eventually("all pods are Ready", lambda: are_pods_ready(cluster))
-    eventually("both respond", lambda: {request(cluster, name) for name in NODE_PORTS} == {"200"})
+    eventually("all respond", lambda: {request(cluster, name) for name in NODE_PORTS} == {"200"})
     forget_unanswered_connections(cluster)
     return cluster
 
@@ -256,7 +278,11 @@ def test_slow_stateful_set_and_single_replica_keep_serving_while_all_workers_are
     pawl.plan_maintenance("--hook", "noop", "--pool", "default")
     before = {pod["metadata"]["uid"] for pod in pods(cluster)}
 
-    with client(cluster, "store") as store, client(cluster, "single") as single:
+    with (
+        client(cluster, "store") as store,
+        client(cluster, "single") as single,
+        client(cluster, "pair") as pair,
+    ):
         run = PawlRun(pawl)
         run.assert_completes()
 
@@ -265,7 +291,10 @@ def test_slow_stateful_set_and_single_replica_keep_serving_while_all_workers_are
         for event in run.seen
         if event["event"] == "effect-done"
     ]
-    assert (store, single) == ({"200"}, {"200"}), f"{store=}, {single=}, {effects=}"
+    assert store == single == pair == {"200"}, f"{store=}, {single=}, {pair=}, {effects=}"
+    replicas = [pod for pod in pods(cluster) if pod["metadata"]["labels"].get("app") == "pair"]
+    live = [pod for pod in replicas if "deletionTimestamp" not in pod["metadata"]]
+    assert {pod["spec"]["nodeName"] for pod in live} == set(WORKERS), effects
     kept = [pod["metadata"] for pod in pods(cluster) if pod["metadata"]["uid"] in before]
     assert {metadata["labels"]["app"] for metadata in kept} == {"cni"}
     assert set(WORKERS) <= set(run.done("test-network"))

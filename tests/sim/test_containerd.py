@@ -89,7 +89,9 @@ async def test_every_node_gets_containerd_in_one_drain(
     target: Target, kubeadm: bool, planes: int
 ) -> None:
     cluster = make_cluster(kubeadm=kubeadm, planes=planes)
-    await complete(cluster, build_plan(cluster, target))
+    planned = build_plan(cluster, target)
+    assert sum("Removes the sandboxes" in s.why for s in planned.steps) == len(cluster.world.nodes)
+    await complete(cluster, planned)
     assert set(runtimes(cluster).values()) == {NEW}
     assert versions(cluster)["kubelet"] == {target.kubernetes or "1.36.0"}
     assert drains(cluster) == dict.fromkeys(cluster.world.nodes, 1)

@@ -56,7 +56,7 @@ def test_finding_takes_its_severity_and_remedy_from_the_catalog() -> None:
 def test_only_workload_findings_whose_risk_an_owner_can_accept_are_waivable() -> None:
     waivable = Code.having(Trait.WAIVABLE)
     numbers = sorted(int(code[-3:]) for code in waivable & Code.having(Trait.WORKLOAD))
-    assert numbers == [0, 105, 106, 110, 111, 117, 126, 127, 128, 129]
+    assert numbers == [0, 105, 106, 110, 111, 117, 126, 127, 128, 129, 130]
     assert Code.having(Trait.LOSES_DATA) <= waivable
 
 

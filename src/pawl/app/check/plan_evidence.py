@@ -26,6 +26,7 @@ from pawl.check.changelog.facts import ApiFacts, Facts
 from pawl.check.lint.finding import LintFinding
 from pawl.check.ports.inventory import InventoryCluster
 from pawl.check.ports.scan import AuditLogs, ScannableCluster
+from pawl.core.drain.execution.dry_runs import with_eviction_denials
 from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains, nodes_to_drain
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.formats.host_config.error_location import locate_error
@@ -237,7 +238,10 @@ class PreflightCollector:
             facts = await self.session.workloads.read()
         except Unreachable as error:
             return DrainForecast(unread=(Unread(source="workloads", why=str(error)),))
-        facts = await with_restart_checks(self.session.kube, facts, nodes_to_drain(state, target))
+        nodes = nodes_to_drain(state, target)
+        facts = await with_restart_checks(self.session.kube, facts, nodes)
+        with suppress(PawlError):  # Planning needs only read access, and the preflight repeats it.
+            facts = await with_eviction_denials(self.session.kube, facts, nodes)
         policy = self.session.config.policy
         return forecast_drains(
             facts, state, target, pace=policy.pace, eviction_timeout=policy.timeouts.eviction

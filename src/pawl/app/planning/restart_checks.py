@@ -10,13 +10,13 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from pawl.core.drain.execution.dry_runs import MAX_CONCURRENT_DRY_RUNS
 from pawl.core.drain.inventory.pdb_analysis import analyze_pdbs
 from pawl.core.drain.planning.restart_rules import restart_reason
 from pawl.core.model.errors import PawlError
 from pawl.core.model.kube.facts import Controller, Pod, Workloads
 from pawl.core.ports.kube import Kube
 
-MAX_CONCURRENT_DRY_RUNS = 6
 _LEADER_ELECTION = re.compile(r"leader[-_]?elect(?![\w-]*=false)", re.IGNORECASE)
 
 

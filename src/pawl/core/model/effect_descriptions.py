@@ -25,6 +25,7 @@ STEP_TITLES = {
     "set-add-on-images": "{0.workload} rollback",
     "set-etcd-tag": "etcd version update in kubeadm-config",
     "soak": "Soak period",
+    "spread-replicas": "Spreading of replicas",
     "stage-binaries": "Staging of {0.component} {0.version} on {0.host}",
     "stage-images": "Image pull for {0.target}",
     "uncordon-nodes": "Removal of cordons and taints",

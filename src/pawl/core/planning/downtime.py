@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from pawl.core.drain.planning.forecast import DrainForecast
-from pawl.core.model.actions import MaintainNode
+from pawl.core.model.actions import MaintainNode, NodeAction, ReplaceMachine
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.durations import format_duration
 from pawl.core.model.findings import Code, Finding
@@ -41,7 +41,13 @@ def announce_downtime(
         for s in steps
         if s.action.maintenance.reboot != "never" or s.action.maintenance.containerd
     }
-    stopped = (d for d in moves.undrained if restarted.intersection(d.nodes))
+    replaced = (s.action for s in steps if isinstance(s.action, ReplaceMachine))
+    restarted.update(action.node for action in replaced if not action.surge)
+    stopped = [d for d in (*moves.undrained, *moves.stationary) if restarted.intersection(d.nodes)]
+    # Only a drained node leaves the load balancers (`steps.service_load_balancers`).
+    drained = (s.action for s in steps if isinstance(s.action, NodeAction) and s.action.drain)
+    maintained = {action.node for action in drained if action.maintenance}
+    stopped += (d for d in moves.unbalanced if maintained.intersection(d.nodes))
     upgraded = {s.action.node for s in steps if not isinstance(s.action, MaintainNode)}
     possible = (replace(d, cause="kubelet") for d in moves.undrained if upgraded & set(d.nodes))
     worst = {d.workload: d for d in (*possible, *moves.downtime, *stopped)}

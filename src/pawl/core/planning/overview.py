@@ -5,7 +5,13 @@ from __future__ import annotations
 
 from itertools import groupby
 
-from pawl.core.model.actions import ApplyCrds, Finalization, InstallAddOn, NodeAction
+from pawl.core.model.actions import (
+    ApplyCrds,
+    Finalization,
+    InstallAddOn,
+    NodeAction,
+    SpreadReplicas,
+)
 from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.durations import format_duration
 from pawl.core.model.facts.add_ons import name_of
@@ -79,6 +85,8 @@ def key_facts(plan: Plan, *, details: bool = False) -> list[tuple[str, str]]:
     }
     if nodes := {s.action.node for s in plan.steps} - {"", *undrained}:
         facts.append(("Drains", f"{counted(len(nodes), 'node')}, respecting PodDisruptionBudgets"))
+    if any(isinstance(s.action, SpreadReplicas) for s in plan.steps):
+        facts.append(("After drains", "replicas that end up on fewer nodes or zones move again"))
     facts += (("" if i else "Concurrency", line) for i, line in enumerate(render.concurrency(plan)))
     for i, load in enumerate(plan.probe_load if details else ()):
         facts.append(("" if i else "Test traffic", single_line(load)))
@@ -131,6 +139,6 @@ def _undo(steps: list[Step]) -> str:
             until = f"{' or '.join(methods)}, until {step.approval or step.action.approval}"
             is_reversible = steps[-1].rollback.name == "previous-minor"
             return f"{until}; then downgrade" if is_reversible else until
-        if _has_impact(step) and not isinstance(step.action, Finalization):
+        if _has_impact(step) and not isinstance(step.action, Finalization | SpreadReplicas):
             methods[ROLLBACK_METHODS.get(step.rollback.name, step.rollback.name)] = None
     return ", then ".join(methods) or "-"

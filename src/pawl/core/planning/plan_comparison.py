@@ -11,6 +11,7 @@ from itertools import zip_longest
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from pawl.core.model.actions import SpreadReplicas
 from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
 from pawl.core.model.dates import iso_date
 from pawl.core.model.facts.cluster import ClusterState
@@ -44,14 +45,15 @@ def _comparable(plan: Plan) -> Plan:
     Descriptions, estimates and findings are only displayed. `binaries` and waivers have their own
     comparisons below. `temporary_changes` depends on where pods run, and it only narrows what the
     drain itself finds necessary. `Slot.workloads` depends on replica counts, and it only lowers the
-    concurrency that pawl.yaml allows. `rolling_restarts` and `downtime` also depend on where pods
-    run. Neither can override a PDB or a Deployment's strategy. The steps compare `changes` with
-    the live objects themselves.
+    concurrency that pawl.yaml allows. `rolling_restarts`, `downtime` and the spread of replicas
+    also depend on where pods run. None can override a PDB or a Deployment's strategy. The steps
+    compare `changes` with the live objects themselves.
     """
     no_rollback = RollbackPath(name="", description="")
     steps = tuple(
         replace(
             s,
+            action=SpreadReplicas(before=()) if isinstance(s.action, SpreadReplicas) else s.action,
             slot=s.slot and replace(s.slot, workloads={}, spare=UNSET),
             why="",
             risk="",

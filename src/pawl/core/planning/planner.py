@@ -96,6 +96,7 @@ from pawl.core.planning.nodes import plan_nodes
 from pawl.core.planning.release_warnings import release_warnings
 from pawl.core.planning.rollback import caveats, restore
 from pawl.core.planning.rollback.paths import as_rollback_step, with_rollback_paths
+from pawl.core.planning.spread import plan_spread
 from pawl.core.preflight import checks
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.release_data.rows import latest_patches_by_minor
@@ -504,6 +505,7 @@ def _upgrade(draft: Draft) -> None:
         _kubernetes(draft, Version.parse(draft.target.kubernetes))
     plan_maintenance(draft)
     add_ons.plan_configured_add_ons(draft, "after")
+    plan_spread(draft)
     kubeadm.plan_kubeadm_config(draft, None, "verify")
 
 

@@ -219,6 +219,12 @@ class Kube(Protocol):
         """Evict the pod with a UID precondition, which protects a new pod with the same name."""
         ...
 
+    async def eviction_denial(self, pod: str) -> str | None:
+        """Send the eviction of a pod ("namespace/name") as a server-side dry run, and return why a
+        PDB or admission control denies it, or None. Raises `StepFailed` or `Unreachable` for any
+        other error, such as a missing permission."""
+        ...
+
     async def restart(self, workload: str, at: str) -> str | None:
         """Start a rolling restart of a Deployment ("namespace/Kind/name") by setting its restart
         annotation to the timestamp `at`. Return the API server's error if it rejects that."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from pawl.core.model.actions import SetEtcdTag, UpdateInventory
+from pawl.core.model.actions.spread import LOST_SPREAD
 from pawl.core.model.events import (
     AnyEvent,
     EffectDone,
@@ -57,6 +58,12 @@ def follow_ups(
         if isinstance(e, Quarantined) and not e.host
     ]
     tasks += _remaining_workers(plan, events)
+    tasks += [
+        f"Spread the replicas of {e.name.removeprefix(LOST_SPREAD)}, which run on fewer nodes or "
+        f"in fewer zones than before. pawl did not, because {e.value}."
+        for e in of_type(events, Milestone)
+        if e.name.startswith(LOST_SPREAD)
+    ]
     tasks += [task for e in [*of_type(events, TerraformChecked)][-1:] for task in e.tasks]
     if plan.kubespray_inventory:
         is_partial = bool(plan.target.kubernetes and (plan.target.only or plan.target.selection))

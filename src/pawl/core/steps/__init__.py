@@ -23,6 +23,7 @@ from pawl.core.steps import (
     nodes,  # noqa: F401
     repair,  # noqa: F401
     soak,  # noqa: F401
+    spread,  # noqa: F401
     staging,  # noqa: F401
     verification,  # noqa: F401
 )

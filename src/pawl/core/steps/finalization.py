@@ -11,6 +11,7 @@ from pawl.core.steps.applications import (
     wait_for_applications,
 )
 from pawl.core.steps.backup import refresh_snapshot
+from pawl.core.steps.evictions import require_evictions
 from pawl.core.steps.executors import performs
 from pawl.core.steps.expected_versions import require_condition
 
@@ -26,6 +27,7 @@ async def approve_finalization(action: Finalization, ctx: Context) -> str:
     await require_condition(action, ctx)
     await startup.require_restartable(ctx, *(server.host for server in ctx.state.api_servers))
     await wait_for_applications(ctx)
+    await require_evictions(ctx)
     await etcd_health.wait_for_links(ctx)
     snapshot_note = await refresh_snapshot(ctx)
     if snapshot_note:  # A snapshot can take minutes.

@@ -8,7 +8,6 @@ from collections.abc import Iterable
 from pawl.core.decision import dead_workers
 from pawl.core.drain.planning.forecast import (
     DrainForecast,
-    forecast_drains,
     unplanned_changes,
 )
 from pawl.core.engine.context import Context
@@ -36,6 +35,7 @@ from pawl.core.steps import etcd_health
 from pawl.core.steps.applications import (
     wait_for_applications,
 )
+from pawl.core.steps.evictions import tested_forecast
 from pawl.core.steps.executors import performs
 from pawl.core.steps.groups.replacement import settle_replacements
 from pawl.core.steps.patience import CHECK_INTERVAL_SECONDS, TRANSIENT_SECONDS
@@ -154,7 +154,4 @@ async def _forecast(ctx: Context, state: ClusterState) -> DrainForecast | None:
         facts = await ctx.workloads()
     except (Unreachable, Temporary):
         return None
-    patience = ctx.timeouts.eviction
-    return forecast_drains(
-        facts, state, ctx.plan.target, pace=ctx.plan.pace, eviction_timeout=patience
-    )
+    return await tested_forecast(ctx, facts, state)

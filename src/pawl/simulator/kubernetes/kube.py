@@ -192,6 +192,9 @@ class SimKube(SimPort):
             world.trigger("after", "evict", target)
         return result
 
+    async def eviction_denial(self, pod: str) -> str | None:
+        return (await self._call_api()).pods.denied_evictions.get(pod.partition("/")[0])
+
     async def watch(
         self,
         on_change: Callable[[WatchEvent], None],

@@ -238,6 +238,8 @@ class SimPods:
     """The result for a copy of a pod, on each node that cannot create its containers."""
     storage: list[StorageItem] = field(default_factory=list)
     webhook_denials: dict[str, int] = field(default_factory=dict)
+    denied_evictions: dict[str, str] = field(default_factory=dict)
+    """The error with which a policy denies all evictions in a namespace, including dry runs."""
     numbers: Iterator[int] = field(default_factory=lambda: count_from(1))
 
     def __post_init__(self) -> None:
@@ -470,6 +472,8 @@ class SimPods:
             return EvictionResult(
                 ok=False, why="too many requests, please try again later.", busy=True
             )
+        if denial := self.denied_evictions.get(pod.namespace):
+            return EvictionResult(ok=False, why=denial)
         if self.webhook_denials.get(pod.name, 0) > 0:
             self.webhook_denials[pod.name] -= 1
             return EvictionResult(ok=False, why="admission webhook denied the request.")

@@ -20,7 +20,7 @@ PORTS = {
         "watch pods_on write_record read_record kubeadm_config add_kubeadm_flags cordon uncordon "
         "kubeadm_state set_kubeadm_version set_etcd_tag "
         "set_scale_down taint untaint restart_denial forced_restarts lease_holders "
-        "set_load_balancer_exclusion check_pod delete_pod_copies "
+        "set_load_balancer_exclusion check_pod delete_pod_copies eviction_denial "
         "latest_warning replica_status cpu_utilization volumes_attached",
     ),
     "hosts": (

@@ -47,6 +47,7 @@ MAX_CONCURRENT_REPLICA_READS = 16
 """Keeps the polls of a hundred drains from occupying all connections, which would delay the renewal
 of the Lease. The connection pool's CPU time per request also grows with its size."""
 OVERLAPPING = "This pod has more than one PodDisruptionBudget"
+_ADMISSION_ERRORS = (OVERLAPPING, WEBHOOK_FAILURE, "ValidatingAdmissionPolicy")
 _LEASES = "/apis/coordination.k8s.io/v1/leases"
 _BUDGET = re.compile(r"disruption budget (\S+) ")
 
@@ -163,17 +164,29 @@ class ApiKube:
             return _eviction_result(error)
         if live_pod.metadata.uid != pod.uid:
             return EvictionResult(ok=True, why="already gone: another pod has its name")
-        body = {
-            "apiVersion": "policy/v1",
-            "kind": "Eviction",
-            "metadata": {"name": pod.name, "namespace": pod.namespace},
-            "deleteOptions": {"preconditions": {"uid": pod.uid}},
-        }
+        body = _eviction(pod.namespace, pod.name, {"preconditions": {"uid": pod.uid}})
         try:
             await self._client.send("POST", f"{path}/eviction", body, IgnoredResponse)
         except KubeRefused as error:
             return _eviction_result(error)
         return EvictionResult(ok=True)
+
+    async def eviction_denial(self, pod: str) -> str | None:
+        namespace, _, name = pod.partition("/")
+        # Webhooks with side effects read the dry run from either the request or its body.
+        body = _eviction(namespace, name, {"dryRun": ["All"]})
+        path = f"{object_path(namespace, 'Pod', name)}/eviction"
+        try:
+            await self._client.send("POST", path, body, IgnoredResponse, dry_run=True)
+        except KubeRefused as error:
+            result = _eviction_result(error)
+            if result.ok or _has_cause(error, "NamespaceTerminating"):
+                return None
+            is_denied = isinstance(error, KubeDenied) or _has_cause(error, "DisruptionBudget")
+            if is_denied or any(text in result.why for text in _ADMISSION_ERRORS):
+                return result.why
+            raise
+        return None
 
     async def restart(self, workload: str, at: str, *, dry_run: bool = False) -> str | None:
         body = {"spec": {"template": {"metadata": {"annotations": {RESTARTED_AT: at}}}}}
@@ -311,6 +324,20 @@ def _cpu_limit_millicores(pod: MovingPod) -> int:
     return sum(parse(x, MILLI) for x in limits if x) if all(limits) else 0
 
 
+def _eviction(namespace: str, name: str, options: Patch) -> Patch:
+    return {
+        "apiVersion": "policy/v1",
+        "kind": "Eviction",
+        "metadata": {"name": name, "namespace": namespace},
+        "deleteOptions": options,
+    }
+
+
+def _has_cause(error: KubeRefused, reason: str) -> bool:
+    causes = error.failure.details.causes if error.failure.details else None
+    return any(cause.reason == reason for cause in causes or ())
+
+
 def _is_uid_mismatch(error: KubeRefused) -> bool:
     """Return whether a request failed because the object was recreated with a different UID."""
     return error.code == 409 and "UID" in error.failure.message
@@ -337,6 +364,6 @@ def _eviction_result(error: KubeRefused) -> EvictionResult:
         return EvictionResult(ok=False, why=message, busy=True)
     if error.code == 500 and message.startswith(OVERLAPPING):
         return EvictionResult(ok=False, why=message, retry=False)
-    is_terminating = any(cause.reason == "NamespaceTerminating" for cause in causes)
+    is_terminating = _has_cause(error, "NamespaceTerminating")
     retryable = is_terminating or error.code in (408, 409) or error.code >= 500
     return EvictionResult(ok=False, why=message, retry=retryable)

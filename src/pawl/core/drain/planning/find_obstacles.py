@@ -15,7 +15,7 @@ from pawl.core.drain.inventory.classify import (
 )
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, Method, MoveConstraints
 from pawl.core.drain.inventory.pdb_analysis import PdbAnalysis
-from pawl.core.drain.planning.obstacles import RETRY_REMEDY, Obstacle, Resolution
+from pawl.core.drain.planning.obstacles import Obstacle, Resolution
 from pawl.core.model.findings import Code, Severity, Subject
 from pawl.core.model.kube.facts import Claim, Controller, Pod, PodShape
 from pawl.core.model.kube.quantity import format_bytes
@@ -74,7 +74,7 @@ def pdb_obstacle(
             f"{verdict if retry else f'never allows an eviction of {controller.key}'}: {pdb.why}"
             + (f" {restart_blocker}" if restart_blocker and not found else "")
         ),
-        remedy=RETRY_REMEDY if retry else "" if found else _remedy(pdb, constraints),
+        remedy="" if found else _remedy(pdb, constraints),
         resolution=found,
         severity=Severity.WARNING if found else Severity.BLOCKER,
     )

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from pawl.core.drain.inventory.constraints import PASSIVE_METHODS
+from pawl.core.drain.planning.denied_evictions import denied_evictions, stalled_operators
 from pawl.core.drain.planning.lost_daemonsets import lost_daemonsets
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.node_groups import NodeGroup, node_groups
@@ -36,6 +37,9 @@ from pawl.core.drain.planning.scenario import (
 )
 from pawl.core.drain.planning.service_endpoints import excluded_node_obstacles, service_endpoints
 from pawl.core.drain.planning.shared_limits import drain_intervals, spare_nodes
+from pawl.core.drain.planning.spread import current_spread
+from pawl.core.drain.planning.stationary import Stationary, find_stationary
+from pawl.core.model.actions.spread import Spread
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
@@ -67,6 +71,9 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
         downtime: The expected outages, without the time for which a pod waits for its node.
         undrained: The outages if a node that is not drained reboots, restarts containerd or gets a
             new kubelet.
+        stationary: The outages if a drained node reboots, restarts containerd or is deleted.
+        unbalanced: The outages if a drained node leaves the Service load balancers.
+        spread: The current spread of the workloads that the drains move.
         add_on_downtime: The outages if an add-on gets another version.
         node_groups: The groups of nodes that must not all be drained at once.
         obstacles: The obstacles that become findings of the plan.
@@ -81,6 +88,9 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
     unhealthy: dict[str, tuple[str, ...]] = {}
     downtime: tuple[AnnouncedDowntime, ...] = ()
     undrained: tuple[AnnouncedDowntime, ...] = ()
+    stationary: tuple[AnnouncedDowntime, ...] = ()
+    unbalanced: tuple[AnnouncedDowntime, ...] = ()
+    spread: tuple[Spread, ...] = ()
     add_on_downtime: tuple[AnnouncedDowntime, ...] = ()
     has_load_balancers: bool = False
     rolling_restarts: tuple[str, ...] = ()
@@ -195,6 +205,7 @@ def _merged(in_place: DrainForecast, surged: DrainForecast) -> DrainForecast:
         in_place,
         drain_seconds=in_place.drain_seconds | surged.drain_seconds,
         drain_intervals=in_place.drain_intervals | surged.drain_intervals,
+        spread=tuple(dict.fromkeys((*in_place.spread, *surged.spread))),
         unhealthy=in_place.unhealthy | surged.unhealthy,
         downtime=tuple(sorted(downtime.values())),
         rolling_restarts=tuple(sorted({*in_place.rolling_restarts, *surged.rolling_restarts})),
@@ -231,6 +242,11 @@ def _forecast(
     others += lost_daemonsets(facts, scenario.deleted, surge=replaced)
     if replaced:
         others += _zone_obstacles(facts, state, nodes, moving)
+    others += denied_evictions(facts, move_plan)
+    if not any(map(is_cordoned_by_pawl, state.nodes)):  # An unfinished drain degrades workloads.
+        others += stalled_operators(facts, move_plan)
+    stationary = find_stationary(facts)
+    local = [each for each in stationary if each.needs_local_endpoint]
     return DrainForecast(
         drain_seconds={node: round(w.move_seconds, 1) for w in move_plan.waves for node in w.old},
         drain_intervals=drain_intervals(move_plan, state, pace),
@@ -239,9 +255,12 @@ def _forecast(
         has_load_balancers=has_load_balancers(facts),
         downtime=_downtime(move_plan, (*move_plan.obstacles, *services)),
         undrained=_downtime(move_plan, _undrained_workloads(facts, state)),
+        stationary=_downtime(move_plan, _on_one_node(stationary)),
+        unbalanced=_downtime(move_plan, _on_one_node(local)),
+        spread=current_spread(facts, [w.key for w in moving if w.method not in PASSIVE_METHODS]),
         add_on_downtime=_with_clients(move_plan, _add_on_downtime(facts, state)),
         rolling_restarts=tuple(sorted(w.key for w in moving if w.method == "restart")),
-        node_groups=() if replaced else node_groups(facts, moving, bound),
+        node_groups=() if replaced else node_groups(facts, moving, bound, stationary),
         obstacles=(*others, *services, *_returning_pods(facts, nodes, moving)),
         temporary_changes=tuple(sorted(_changes_for(moving))),
         unread_objects=facts.unread,
@@ -264,12 +283,27 @@ def _undrained_workloads(facts: Workloads, state: ClusterState) -> list[Obstacle
     ]
 
 
+def _on_one_node(stationary: Sequence[Stationary]) -> list[Obstacle]:
+    return [
+        Obstacle(
+            code=Code.NODE_BOUND_POD,
+            subject=each.subject,
+            workload=each.workload,
+            message="",
+            downtime="node-bound",
+            nodes=tuple(each.nodes),
+        )
+        for each in stationary
+        if len(each.nodes) == 1
+    ]
+
+
 def _add_on_downtime(facts: Workloads, state: ClusterState) -> Iterator[AnnouncedDowntime]:
     """Yield an announcement for each workload of an add-on that an update takes down."""
     add_ons = {key: add_on.workload for add_on in state.add_ons for key in add_on.workloads}
-    for c in facts.controllers:
-        if c.key in add_ons and update_stops_all_pods(c):
-            pods = [p for p in facts.pods if p.owner == c.key]
+    for c in (c for c in facts.controllers if c.key in add_ons):
+        pods = [p for p in facts.pods if p.owner == c.key]
+        if update_stops_all_pods(c, len(pods)):
             times = predict_move_times(c, "evict", pods, len(pods[0].claims) if pods else 0)
             yield AnnouncedDowntime(
                 workload=c.key, cause="add-on", seconds=times.seconds, add_on=add_ons[c.key]

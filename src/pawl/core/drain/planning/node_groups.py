@@ -15,6 +15,7 @@ from typing import NamedTuple
 from pawl.core.drain.inventory.constraints import PASSIVE_METHODS
 from pawl.core.drain.inventory.node_filters import node_mismatch
 from pawl.core.drain.planning.move_plan import WorkloadPlan
+from pawl.core.drain.planning.stationary import Stationary
 from pawl.core.model.kube.facts import HOSTNAME, PodShape, Workloads
 
 
@@ -27,7 +28,10 @@ class NodeGroup(NamedTuple):
 
 
 def node_groups(
-    facts: Workloads, moving: Sequence[WorkloadPlan], bound: Mapping[str, Collection[str]]
+    facts: Workloads,
+    moving: Sequence[WorkloadPlan],
+    bound: Mapping[str, Collection[str]],
+    stationary: Sequence[Stationary],
 ) -> tuple[NodeGroup, ...]:
     """Return a group for each workload whose pods cannot run on every node.
 
@@ -39,6 +43,7 @@ def node_groups(
         facts: The workloads and nodes of the cluster.
         moving: The workloads that have pods on the nodes to drain.
         bound: For each workload whose pods cannot leave their nodes, the names of those nodes.
+        stationary: The workloads and Services that a reboot stops. Each keeps one node.
     """
 
     @cache
@@ -74,6 +79,11 @@ def node_groups(
     groups = [
         NodeGroup(name, frozenset(members), max(1, (len(members) - needed[name]) // 2))
         for name, members in nodes.items()
+    ]
+    groups += [
+        NodeGroup(each.subject, each.nodes, len(each.nodes) - 1)
+        for each in stationary
+        if 1 < len(each.nodes) < len(facts.nodes)
     ]
     strictest = {g.nodes: g for g in sorted(groups, key=lambda g: (g.limit, g.workload))[::-1]}
     return tuple(g for g in strictest.values() if len(g.nodes) > g.limit)

@@ -27,9 +27,11 @@ RESOLUTIONS: dict[Resolution, str] = {
 DEGRADED_REMEDY = "Fix the workload, or leave it as it is: the run does not wait for these pods."
 _FROM_CATALOG = "See docs/reference/findings.md."
 """The default remedy, which `Obstacle` replaces with the one in the catalog."""
-RETRY_REMEDY = (
-    "No action is needed. If the operator does not allow the eviction within "
-    "policy.timeouts.eviction, the run pauses and names the PDB."
+BY_OPERATOR = ("operator", "retry")
+"""The resolutions that depend on an operator's reaction to the drain, which pawl cannot test."""
+OPERATOR_REMEDY = (
+    "pawl cannot test that in advance, so check that the operator is healthy. The run pauses if "
+    "the pod has not moved after policy.timeouts.eviction."
 )
 
 
@@ -67,7 +69,9 @@ class Obstacle(Finding, frozen=True, kw_only=True):
         about = self.about if str(self.about) else Subject.of_workload(self.workload)
         force_setattr(self, "about", replace(about, part=self.workload))
         remedy = self.remedy or "No action is required."
-        if self.resolution:
+        if self.resolution in BY_OPERATOR:
+            remedy = f"During the drain, {RESOLUTIONS[self.resolution]}. {OPERATOR_REMEDY}"
+        elif self.resolution:
             prefix = f"The plan resolves it: {RESOLUTIONS[self.resolution]}. "
             remedy = prefix + remedy.removeprefix(prefix)  # `replace` calls this method again.
         force_setattr(self, "remedy", remedy)

@@ -101,11 +101,15 @@ def state_blocker(c: Controller, pods: Sequence[Pod], constraints: MoveConstrain
     return None
 
 
-def update_stops_all_pods(c: Controller) -> bool:
+def update_stops_all_pods(c: Controller, pods: int) -> bool:
     """Return whether a change of the pod template leaves the workload without a Ready pod.
 
     See https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#strategy.
     """
+    if c.kind == "DaemonSet":
+        surges = resolve_int_or_percent(c.max_surge or "0", pods, round_up=True)
+        unavailable = resolve_int_or_percent(c.max_unavailable or "1", pods, round_up=True)
+        return 0 < pods <= unavailable and not surges and c.strategy != "OnDelete"
     if c.kind == "StatefulSet":
         return c.replicas == 1 and c.strategy != "OnDelete"
     if c.kind not in ("Deployment", "Rollout") or not c.replicas:

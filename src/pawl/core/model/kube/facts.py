@@ -466,6 +466,8 @@ class Workloads(msgspec.Struct, frozen=True, kw_only=True):
     quotas: tuple[Quota, ...] = ()
     unattached: tuple[str, ...] = ()
     """The CSI drivers that do not attach volumes (`attachRequired: false`)."""
+    eviction_denials: dict[str, str] = {}
+    """The API server's response for each workload whose dry-run eviction was denied."""
     unread: tuple[Unread, ...] = ()
     unread_in: dict[str, str] = {}
     """The namespace of each Kubernetes object that could not be read, keyed by the name under which

@@ -101,11 +101,13 @@ def _reported_elsewhere(facts: Facts, moves: DrainForecast, workload: str) -> bo
     """Return whether an unhealthy workload is already reported by a more specific finding."""
     if workload in workloads_of(add_ons_in_scope(facts.target, facts.config), facts.state):
         return True  # PAWL-N012
-    if any(
-        o.code in (Code.PDB_EXHAUSTED, Code.WEBHOOK_NOT_REDUNDANT, Code.STATEFULSET_STUCK)
-        and o.workload == workload
-        for o in moves.obstacles
-    ):
+    specific = (
+        Code.PDB_EXHAUSTED,
+        Code.WEBHOOK_NOT_REDUNDANT,
+        Code.STATEFULSET_STUCK,
+        Code.EVICTION_DENIED,
+    )
+    if any(o.code in specific and o.workload == workload for o in moves.obstacles):
         return True
     scan = facts.evidence.scan if facts.evidence else ()
     backends: set[str] = set()

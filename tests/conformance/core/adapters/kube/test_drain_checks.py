@@ -1,4 +1,4 @@
-"""Tests the exclusion label and the storage table with a real kube-apiserver."""
+"""Tests the exclusion label, the storage table and dry-run evictions with a real kube-apiserver."""
 
 from __future__ import annotations
 
@@ -90,3 +90,45 @@ async def test_storage_resources_are_found_in_any_served_version(client: KubeCli
         ("Mayastor pool s/x", "n1"),
         ("Mayastor pool s/x (no status)", ""),
     }
+
+
+async def test_dry_run_eviction_reports_denials_and_keeps_the_pod(client: KubeClient) -> None:
+    kube, path = ApiKube(client), f"{NAMESPACES}/shop/pods/web"
+    await create(client, NAMESPACES, "shop")
+    spec = {"nodeName": "n1", "containers": [{"name": "web", "image": "web:1"}]}
+    await create(client, f"{NAMESPACES}/shop/pods", "web", spec=spec)
+    status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+    await client.done("PATCH", f"{path}/status", {"status": status}, patch=True)
+    budgets = "/apis/policy/v1/namespaces/shop/poddisruptionbudgets"
+    await create(client, budgets, "web", spec={"selector": {}, "maxUnavailable": 1})
+    pod = await client.get(path, Object)
+
+    async def denial_with(allowed: int) -> str | None:
+        status = {"observedGeneration": 1, "disruptionsAllowed": allowed}
+        await client.done("PATCH", f"{budgets}/web/status", {"status": status}, patch=True)
+        return await kube.eviction_denial("shop/web")
+
+    assert "disruption budget web" in (await denial_with(0) or "")
+    assert await denial_with(1) is None
+    assert (await client.get(f"{budgets}/web", Object))["status"]["disruptionsAllowed"] == 1
+    assert await client.get(path, Object) == pod
+    assert await kube.eviction_denial("shop/deleted") is None
+
+    admission = "/apis/admissionregistration.k8s.io/v1"
+    rule = {
+        "apiGroups": [""],
+        "apiVersions": ["*"],
+        "operations": ["CREATE"],
+        "resources": ["pods/eviction"],
+    }
+    policy = {
+        "matchConstraints": {"resourceRules": [rule]},
+        "validations": [{"expression": "false", "message": "change freeze"}],
+    }
+    await create(client, f"{admission}/validatingadmissionpolicies", "freeze", spec=policy)
+    binding = {"policyName": "freeze", "validationActions": ["Deny"]}
+    await create(client, f"{admission}/validatingadmissionpolicybindings", "freeze", spec=binding)
+    with anyio.fail_after(60):
+        while (denial := await kube.eviction_denial("shop/web")) is None:
+            await anyio.sleep(0.1)
+    assert "change freeze" in denial

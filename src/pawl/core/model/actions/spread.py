@@ -1,0 +1,29 @@
+"""The action that spreads replicas again after the drains."""
+
+from __future__ import annotations
+
+import msgspec
+
+from pawl.core.model.actions.action import Action
+
+LOST_SPREAD = "lost spread "
+"""The prefix of the milestone of a workload that is less spread than before. Its value is why."""
+
+
+class Spread(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The distribution of a workload's Ready pods: how many there are, on how many nodes and in how
+    many zones they run, and the `most` on one node."""
+
+    workload: str
+    pods: int
+    nodes: int
+    zones: int
+    most: int
+
+
+class SpreadReplicas(Action, frozen=True, kw_only=True, tag="spread-replicas"):
+    """Move pods until each workload is spread as it was `before` the drains."""
+
+    SECONDS = 15.0
+
+    before: tuple[Spread, ...]
