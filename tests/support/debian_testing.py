@@ -94,4 +94,4 @@ def run_in_root(scratch: Path, *command: str) -> subprocess.CompletedProcess[str
     shared = ":".join(sorted({*interpreter, str(ROOT)}))
     arguments = [str(build()), str(scratch), str(cache_home()), str(ROOT), shared, *command]
     argv = ["unshare", "--mount", "--propagation=private", "sh", "-ec", _ENTER, "sh", *arguments]
-    return subprocess.run(argv, capture_output=True, text=True, check=False)
+    return subprocess.run(argv, capture_output=True, text=True, errors="replace", check=False)
