@@ -360,6 +360,20 @@ def test_partially_installed_kubelet_is_not_reported_as_installed(machine: Machi
     assert reported() == "kubelet-package\t1.37.0"
 
 
+def test_noexec_mounts_are_reported_for_the_plan(machine: Machine) -> None:
+    root = f"{machine.at}/root/var/not/created"
+
+    def reported() -> list[str]:
+        words = [root, "/none", "", "yes", "", "", "", ""]
+        output = machine.dpkg("sh", "-s", "--", *words, stdin=reader.SCRIPT)
+        return [line.split("\t")[1] for line in output.splitlines() if line.startswith("noexec")]
+
+    (machine.admin / "info/kubelet.postinst").touch(0o755)
+    assert reported() == []
+    machine.dpkg("sh", "-ec", f'cd "$DPKG_ROOT"; {NOEXEC}')
+    assert reported() == [root, "/var/lib/dpkg"]
+
+
 def test_stopped_kubelet_is_restarted_from_its_old_package(machine: Machine) -> None:
     """The previous process installed the new package and died before starting the kubelet."""
     flags, kept = machine.at / "flags", machine.at / "kept"

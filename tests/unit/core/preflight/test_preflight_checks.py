@@ -397,6 +397,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H017", W, with_component("cp-1", "kube-scheduler", pod=True, flags=("--v=4",)), TARGET),
     ("H018", B, with_component("cp-1", "kube-scheduler", pod=True, selected_version=""), TARGET),
     ("H019", B, with_component("cp-1", "kube-scheduler", pod=True, pulls="tag"), TARGET),
+    ("H034", B, host("worker-1", noexec=("/var/lib/dpkg",)), TARGET),
     ("H031", B, host("worker-1", missing_tools=("flock",)), TARGET),
     ("H032", B, lambda: cluster(kubernetes="1.23.17"), TARGET),
     ("H033", W, cluster_with(add_ons=(FROZEN_PROXY,)), TARGET),

@@ -40,6 +40,13 @@ done
 [ -n "${cri_client-}" ] || emit missing-tool crictl # see crictl.sh
 [ ! -S "${containerd_socket-}" ] || [ -n "${other_runtime-}" ] || command -v ctr >/dev/null || emit missing-tool ctr
 [ -w /etc/systemd/system ] || emit watchdog no
+if [ "$full" = yes ]; then
+	parent=$root
+	until [ -e "$parent/" ]; do parent=${parent%/*}; done
+	case ,$(findmnt -n -o OPTIONS -T "$parent/" 2>/dev/null | tail -n 1), in *,noexec,*) emit noexec "$root" ;; esac
+	script=${DPKG_ROOT-}/var/lib/dpkg/info/kubelet.postinst
+	[ ! -e "$script" ] || [ -x "$script" ] || emit noexec /var/lib/dpkg
+fi
 
 first_line machine-id /etc/machine-id ''
 first_line boot-id /proc/sys/kernel/random/boot_id ''

@@ -173,6 +173,7 @@ class HostReader:
             api_server_trust=known.api_server_trust,
             audit_log=known.audit_log,
             disk_free=known.disk_free,
+            noexec=known.noexec,
         )
 
     def _with_pods(self, host: str, out: str) -> str:
@@ -262,6 +263,7 @@ def _parse_lines(
     single: dict[str, str] = {}
     notes: dict[str, str] = {}
     missing_tools: list[str] = []
+    noexec: list[str] = []
     sources: dict[str, tuple[str, ...]] = {}
     stopped: set[str] = set()
     placed: dict[str, float] = {}
@@ -295,6 +297,8 @@ def _parse_lines(
                 minors = package_sources.minors_in(source)
                 if minors and package_sources.PATH.fullmatch(path):
                     sources[path] = tuple(dict.fromkeys((*sources.get(path, ()), *minors)))
+            case "noexec", [path]:
+                noexec.append(single_line(path))
             case "missing-tool", [tool]:
                 missing_tools.append(single_line(tool))
             case "note", [("served" | "run") as note, *text]:
@@ -371,6 +375,7 @@ def _parse_lines(
         etcd_data=single.get("etcd-data"),
         can_run_watchdog=single.get("watchdog") != "no",
         missing_tools=tuple(missing_tools),
+        noexec=tuple(noexec),
         clock_offset=_offset(clock, before, after),
         cgroup_version=_parse_int(single.get("cgroup", "")),
         kernel=single.get("kernel", ""),

@@ -394,6 +394,8 @@ class Host(Fact, frozen=True, kw_only=True):
     missing_tools: tuple[str, ...] = ()
     """The tools that pawl's scripts need and that are missing from the host. crictl is listed only
     if ctr cannot be used instead."""
+    noexec: tuple[str, ...] = ()
+    """The directories from which an upgrade runs programs, but that are mounted `noexec`."""
     clock_offset: float | None = None
     cgroup_version: int | None = None
     kernel: str = ""

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pawl.core.model.facts import stacked
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, workloads_of
 from pawl.core.model.facts.images import FROZEN_REGISTRY, REGISTRY, registry_of
+from pawl.core.model.facts.machines import group_of
 from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import OLDEST_SUPPORTED
@@ -79,6 +80,26 @@ def required_tools(facts: Facts) -> Iterator[Finding]:
                 f"lacks tools that the upgrade runs: {tools}.",
                 f"Install {tools} on the host.",
             )
+
+
+@check()
+def executable_directories(facts: Facts) -> Iterator[Finding]:
+    """Report `noexec` mounts on the hosts that the plan upgrades in place."""
+    upgrades = {
+        "etcd": facts.touches_etcd,
+        "control-plane": facts.touches_control_plane or facts.touches_nodes,
+        "worker": facts.touches_nodes,
+    }
+    for host in facts.ssh_hosts:
+        if group_of(facts.state, host.name) or not any(upgrades.get(role) for role in host.roles):
+            continue
+        for path in host.noexec:
+            if path == facts.config.layout.root or facts.touches_nodes:  # dpkg installs kubelets
+                yield finding(
+                    Code.NOEXEC_MOUNT,
+                    f"host {host.name}",
+                    f"cannot run programs in {path}, because it is mounted noexec.",
+                )
 
 
 @check(Exempt.NEW_VERSION)
