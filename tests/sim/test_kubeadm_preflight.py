@@ -56,7 +56,7 @@ async def test_images_are_pulled_only_where_they_are_needed() -> None:
     }
 
 
-@pytest.mark.parametrize("tag", ["v1.15.0", "v1.12.99"], ids=["newer", "unknown"])
+@pytest.mark.parametrize("tag", ["v1.15.0", "v1.12.99", "v1.6.7"], ids=["newer", "unknown", "old"])
 def test_coredns_that_kubeadm_cannot_migrate_is_left_unchanged(tag: str) -> None:
     @virtual
     async def scenario() -> None:

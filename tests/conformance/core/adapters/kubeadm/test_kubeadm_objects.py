@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from pawl.core.adapters.kube.client import KubeRefused
+from pawl.core.adapters.kubeadm.commands import CONFIG_MAPS
 from pawl.core.formats.diffs import comparable, object_diff
 from pawl.core.formats.kubeadm_objects import KUBEADM_CONFIG, announced, main_container
 from pawl.core.model.actions import SetAddOnImages, SyncKubeadmConfig
@@ -139,17 +140,20 @@ async def test_customizations_survive_an_upgrade_and_its_rollback(node: Node) ->
 async def test_rollback_after_two_hops_returns_to_the_requested_minor_version(node: Node) -> None:
     await node.init("1.30.3")
     await customize(node)
+    for version in ("1.31.4", "1.33.4"):
+        await node.stage(version)
+    *_, planned = await node.preview("1.33.4", *upgrade_steps("1.31.4", "1.33.4"))
     states = {}
     for old, new in (("1.30.3", "1.31.4"), ("1.31.4", "1.33.4")):
         await node.patch(KUBE_PROXY, {"spec": {"minReadySeconds": 10}})
         states[old] = await snapshot(node)
-        await node.stage(new)
         if new == "1.33.4":  # conda-forge has no kubeadm 1.32, and kubeadm refuses to skip it.
             for update in await node.preview(new, upgrade_steps(new)[1]):
                 part: Any = update.part
                 await node.kubeadm.upgrade(HOST, part, node.staged[new], 1, update)
         else:
             await node.upgrade(new)
+    assert planned.after.items() <= (await snapshot(node)).items()
     for version in ("1.31.4", "1.30.3"):
         await roll_back(node, version, states[version])
         assert await snapshot(node) == states[version]
@@ -234,7 +238,7 @@ def lookup(value: Any, path: Field) -> Any:
     try:
         for key in path:
             value = value[key]
-    except (KeyError, IndexError):
+    except (KeyError, IndexError, TypeError):
         return None
     return value
 
@@ -277,11 +281,15 @@ async def test_each_changed_field_is_kept_or_announced(node: Node, part: int) ->
     await node.upgrade(NEW)
     upgraded = await snapshot(node)
     pending = {name: list(edits(found))[part::SWEEP_PARTS] for name, found in stock.items()}
-    # Without these documents there is no kubeadm cluster, which the preflight checks report.
-    for name in (KUBEADM_CONFIG, "kube-system/ConfigMap/kubelet-config"):
+    # Without these documents kubeadm itself fails.
+    for name in CONFIG_MAPS:
         pending[name] = [(path, new) for path, new in pending[name] if new or path[0] != "data"]
     while any(pending.values()):
-        await node.init(OLD)
+        for subject, found in (await snapshot(node)).items():
+            if subject in stock and found != stock[subject]:
+                collection = path_of(subject).rpartition("/")[0]
+                await node.client.done("DELETE", path_of(subject), None)
+                await node.client.send("POST", collection, stock[subject], Json)
         changed = {}
         for subject, todo in pending.items():
             while todo and subject not in changed:
