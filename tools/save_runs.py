@@ -5,6 +5,7 @@
 Each file in tests/releases/VERSION has the pawl.yaml, the journal as SQL, and the parts of the
 simulated cluster that the run changed, which include pawl's records in the cluster. It contains
 only plain data (xz-compressed MessagePack). tests/support/sim/saved_runs.py loads it.
+findings.json lists the finding codes and lint rules that the release publishes.
 """
 
 from __future__ import annotations
@@ -25,7 +26,9 @@ from typing import Any
 import msgspec
 
 from pawl import __version__
+from pawl.check.scan.rules import RULES
 from pawl.core.engine.identity import holder_identity
+from pawl.core.model.findings import Code, Trait
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.storage import FILE_NAME, WorldFile
 from pawl.simulator.virtual import run_virtual
@@ -96,7 +99,9 @@ def main() -> None:
     target = TESTS / "releases" / __version__
     if target.exists():
         sys.exit(f"{target} already exists; the saved runs of a release must not change")
-    files = {}
+    waivable = sorted(Code.having(Trait.WAIVABLE))
+    published = {"codes": sorted(Code), "waivable": waivable, "rules": sorted(RULES)}
+    files = {"findings.json": f"{json.dumps(published)}\n".encode()}
     for name, options in RUNS.items():
         with tempfile.TemporaryDirectory() as directory:
             saved = record(Path(directory).resolve(), **options)

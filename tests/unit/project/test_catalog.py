@@ -2,38 +2,58 @@
 
 from __future__ import annotations
 
+import json
+from pathlib import Path
+
+import pytest
 from findings_reference import with_entries
 
+from pawl.app.check import waivers
+from pawl.core.model.errors import ConfigError
 from pawl.core.model.findings import Code, Severity, Trait, finding
+from pawl.core.model.findings.catalog import RETIRED
 from pawl.core.model.findings.entry import texts
+from pawl.core.model.waivers import Waiver, apply
 from support.paths import ROOT
 
 PUBLISHED = {
-    "A": "0-16",
-    "B": "1-12 20-22",
-    "C": "1-5 7-12 14-15 17-22 27-29",
-    "E": "1-16 18-20 22-25 28-31 33-34 40-42",
-    "G": "1-20 30-30 32-32 34-34",
-    "H": "1-7 9-15 17-25 30-33 40-45 50-52 60-62",
-    "K": "1-8 10-11",
-    "N": "1-5 7-13 16-17",
-    "P": "1-2 4-6 8-10",
-    "R": "1-12",
-    "S": "0-20",
-    "U": "1-15 20-21",
-    "W": "0-0 101-129",
+    release.name: json.loads((release / "findings.json").read_text())
+    for release in (ROOT / "tests/releases").iterdir()
 }
-"""The codes of release 0.5.0."""
+ENTRY = {"owner": "ada", "expires": "2999-01-01", "reason": "accepted"}
 
 
-def test_published_codes_stay() -> None:
-    published = set()
-    for letter, spans in PUBLISHED.items():
-        for span in spans.split():
-            first, last = map(int, span.split("-"))
-            published |= {f"PAWL-{letter}{number:03}" for number in range(first, last + 1)}
-    assert len(published) == 260
-    assert published <= set(Code)
+@pytest.mark.parametrize("release", sorted(PUBLISHED))
+def test_published_code_is_reported_or_retired(release: str) -> None:
+    assert set(PUBLISHED[release]["codes"]) - {*Code, *RETIRED} == set(), "add them to RETIRED"
+
+
+def test_retired_code_is_not_reused() -> None:
+    assert RETIRED.isdisjoint(Code)
+    seen: set[str] = set()
+    for release in sorted(PUBLISHED, key=lambda name: [int(part) for part in name.split(".")]):
+        codes = set(PUBLISHED[release]["codes"])
+        assert seen - codes <= RETIRED
+        seen |= codes
+
+
+@pytest.mark.parametrize("release", sorted(PUBLISHED))
+def test_every_waiver_of_an_earlier_release_loads(release: str, tmp_path: Path) -> None:
+    codes, rules = PUBLISHED[release]["waivable"], PUBLISHED[release]["rules"]
+    entries = [ENTRY | {"code": code, "subject": "pod shop/db"} for code in codes]
+    entries += [ENTRY | {"rule": rule} for rule in rules]
+    (file := tmp_path / "waivers.yaml").write_text(json.dumps({"waivers": entries}))
+    by_code, by_rule = waivers.load(file)
+    assert ([w.code for w in by_code], [w.rule for w in by_rule]) == (codes, rules)
+
+
+@pytest.mark.parametrize("code", sorted(RETIRED))
+def test_waiver_of_a_retired_code_is_reported_as_unused(code: str, tmp_path: Path) -> None:
+    (file := tmp_path / "waivers.yaml").write_text(json.dumps([ENTRY | {"code": code}]))
+    found, used = apply([], waivers.load(file).by_code, "2027-01-01")
+    assert ([each.code for each in found], used) == ([Code.WAIVER_UNUSED], ())
+    with pytest.raises(ConfigError, match=f"no plan reports {code}"):
+        waivers.add(file, [Waiver(code=code, **ENTRY)], "2027-01-01")
 
 
 def test_every_name_has_a_text_and_every_text_a_name() -> None:

@@ -208,8 +208,10 @@ async def test_stale_names_do_not_block_a_rollback(content: str | None) -> None:
         file.write_text(content) if content else file.unlink(missing_ok=True)
     waiver = {"owner": "ada", "expires": "2999-01-01", "reason": "an earlier release had it"}
     stale = [waiver | {"code": "PAWL-Z999"}, waiver | {"rule": "gone"}]
-    (drill.workstation() / ".pawl-waivers.yaml").write_text(json.dumps({"waivers": stale}))
+    stale += [waiver | {"code": "PAWL-H004"}, {"code": "PAWL-B006", "expires": "soon"}]
+    (drill.workstation() / ".pawl-waivers.yaml").write_text(content or json.dumps(stale))
     assert await drill.pawl(f"rollback --to {OLD} --yes") == 0
     assert set(drill.versions("kubelet") + drill.versions("kube-apiserver")) == {OLD}
     assert "pawl ignores `findings.corrections`" in drill.out
+    assert "pawl ignores the invalid waivers" in drill.out
     assert "hooks[0].pools" in drill.out

@@ -32,11 +32,12 @@ class WaiverSet(NamedTuple):
 
 
 def load(
-    default: Path | str, given: Path | None = None, *, skip_unknown: bool = False
+    default: Path | str, given: Path | None = None, *, skip_invalid: bool = False
 ) -> WaiverSet:
     """Load the waivers file `given`, which must exist, or else `default`, which is optional.
 
-    `skip_unknown` omits the waivers of unknown findings and rules, which must not block a rollback.
+    `skip_invalid` omits the invalid entries, or all of an unreadable file, because they must not
+    stop a run or a rollback. That is safe, because a missing waiver can only add a blocker.
 
     Raises:
         ConfigError: Lists all invalid entries.
@@ -47,7 +48,12 @@ def load(
     from pawl.check.scan.rules import RULES  # It slows down the start of `pawl lint`.
     from pawl.core.adapters.yaml_file import read
 
-    found = waivers.decode(read(path), str(path), set(Code), RULES, skip_unknown=skip_unknown)
+    try:
+        found = waivers.decode(read(path), str(path), set(Code), RULES, skip_invalid=skip_invalid)
+    except ConfigError:
+        if not skip_invalid:
+            raise
+        found = ()
     return WaiverSet(tuple(w for w in found if w.code), tuple(w for w in found if w.rule))
 
 
@@ -58,6 +64,7 @@ def add(path: Path, added: Sequence[waivers.Waiver], today: str) -> None:
         ConfigError: A waiver or the existing file is invalid. The file is unchanged.
     """
     from pawl.core.adapters.yaml_append import append_entry
+    from pawl.core.adapters.yaml_file import read
 
     names = ("code", "subject", "owner", "expires", "reason")
     entries = {waiver: {name: getattr(waiver, name) for name in names} for waiver in added}
@@ -66,9 +73,13 @@ def add(path: Path, added: Sequence[waivers.Waiver], today: str) -> None:
     except ConfigError as error:
         problems = [problem.removeprefix("waiver 1: ") for problem in error.problems]
         raise ConfigError("pawl check waive", problems) from error
+    if obsolete := [waiver.code for waiver in added if waiver.code in waivers.OBSOLETE]:
+        raise ConfigError("pawl check waive", [f"no plan reports {code}" for code in obsolete])
     if (expires := min(waiver.expires for waiver in added)) < today:
         raise ConfigError("pawl check waive", [f"--expires {expires} is in the past"])
-    existing = load(path, skip_unknown=True).by_code
+    if path.is_file():
+        read(path)  # Report a syntax error, after which pawl would ignore the new waivers too.
+    existing = load(path, skip_invalid=True).by_code
     for waiver, entry in entries.items():
         if waiver not in existing:
             append_entry(path, "waivers", entry, allow_bare_list=True)

@@ -20,7 +20,7 @@ def with_findings(
     cluster: Cluster, plan: Plan, state: ClusterState, found: Sequence[Finding]
 ) -> Plan:
     """Add findings and their waivers to a plan. Raise `Refused` if a blocker remains."""
-    accepted = load_waivers(cluster.config.findings.waivers, skip_unknown=True).by_code
+    accepted = load_waivers(cluster.config.findings.waivers, skip_invalid=True).by_code
     marked, used, _, _ = waivers.mark(found, accepted, iso_date(state.taken_at))
     if blockers := [each for each in marked if each.is_blocking]:
         raise Refused(waivers.format_blockers(blockers), blockers)

@@ -37,7 +37,7 @@ def _key(cluster: Cluster, plan: Plan) -> str:
         digest_of(plan),
         data_version(),
         asdict(config) | {"policy": policy, "web_ui": None},
-        waivers.load(config.findings.waivers, skip_unknown=True) if plan.waivers else (),
+        waivers.load(config.findings.waivers, skip_invalid=True) if plan.waivers else (),
     )
     prefix = msgspec.json.encode(str(cluster.path.resolve().parent))[:-1]
     encoded = msgspec.json.encode(inputs, order="sorted").replace(prefix, b'"\0')

@@ -76,7 +76,7 @@ async def verified_plan(
         raise Refused([summary, *refused.reasons, *_data_mismatch(plan)]) from None
     if len(own.steps) == 1:  # the cluster has reached the target; only the final check is left
         return replace(own, digest=plan.digest)
-    accepted = waivers.load(cluster.config.findings.waivers, skip_unknown=True).by_code
+    accepted = waivers.load(cluster.config.findings.waivers, skip_invalid=True).by_code
     if found := differences(plan, own, state, accepted):
         command = "pawl rollback" if plan.is_rollback else plan.target.command
         reason = (

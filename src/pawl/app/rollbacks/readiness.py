@@ -97,7 +97,7 @@ async def with_readiness(
     if complete != from_api and await _has_lost_api_server(cluster, state):
         api_problem, from_api = "an API server failed during the checks", complete
     found += [*from_api, _unchecked_objects(plan, api_problem)] if api_problem else from_api
-    accepted = load_waivers(config.findings.waivers, skip_unknown=True).by_code
+    accepted = load_waivers(config.findings.waivers, skip_invalid=True).by_code
     rehearsal, reason = RollbackRehearsal(cluster, plan, state, readings, objects), ""
     may_wait = not (is_preview or rehearsal.earlier_result() or cluster.sandbox_blocker())
     if plan.is_repair:
@@ -145,7 +145,7 @@ async def check_again(
     found = await check_objects(cluster.object_source(state, host), objects)
     if not rehearse:
         return found, ""
-    accepted = load_waivers(config.findings.waivers, skip_unknown=True).by_code
+    accepted = load_waivers(config.findings.waivers, skip_invalid=True).by_code
     rehearsal = RollbackRehearsal(cluster, plan, state, readings, objects)
     rehearsed, reason = await rehearsal.findings(accepted)
     return [*found, *rehearsed], reason

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from pawl.app.check import waivers
 from pawl.app.check.inventory import load_ownership
 from pawl.app.check.release_data import load_addon_table, release_data_for
 from pawl.core.adapters.config.essentials import load_essential_config
@@ -28,6 +29,10 @@ def load_rollback_config(warn: Callable[[str], None], path: Path, *, offline: bo
             return True
         return False
 
+    try:
+        waivers.load(config.findings.waivers)
+    except ConfigError as error:
+        warn(f"pawl ignores the invalid waivers: {single_line(str(error))}")
     findings, metrics = config.findings, config.metrics
     if is_broken("findings.corrections", lambda: release_data_for(config)):
         findings = replace(findings, corrections="")

@@ -40,7 +40,7 @@ class Session(ApiSession):
     def waivers(self) -> tuple[Waiver, ...]:
         from pawl.app.check.waivers import load as load_waivers
 
-        return load_waivers(self.config.findings.waivers, skip_unknown=True).by_code
+        return load_waivers(self.config.findings.waivers, skip_invalid=True).by_code
 
     @property
     def kubespray(self) -> KubesprayInventory | None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import fnmatch
 import re
 import shlex
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Protocol, TypeVar
 
 import msgspec
@@ -18,6 +18,7 @@ import msgspec
 from pawl.core.model.dates import is_iso_date
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.findings import Code, Finding, Trait, finding
+from pawl.core.model.findings.catalog import RETIRED
 from pawl.core.model.path_patterns import matches
 from pawl.core.model.similar_findings import merge_reasons
 
@@ -27,6 +28,9 @@ ACKNOWLEDGMENTS = "acknowledgments"
 """The key in the waivers file that lists the acknowledged release notes."""
 _CODE_PATTERNS = ("subject", "where")
 _RULE_PATTERNS = ("api_version", "kind", "namespace", "name")
+OBSOLETE = RETIRED | {code for code in Code if code.startswith("PAWL-R")}
+"""The codes whose waivers have no effect, but stay valid because an earlier release accepted them.
+No plan contains the findings of a rehearsal."""
 
 
 def format_blocker(blocker: Finding) -> str:
@@ -121,16 +125,16 @@ def decode(
     codes: Collection[str] = (),
     rules: Collection[str] = (),
     *,
-    skip_unknown: bool = False,
+    skip_invalid: bool = False,
 ) -> tuple[Waiver, ...]:
     """Return the waivers from a parsed document of the form {"waivers": [...]}.
 
     Args:
         data: The parsed document.
         where: The name of the file, for error messages.
-        codes: The valid finding codes.
+        codes: The valid finding codes, in addition to those in `OBSOLETE`.
         rules: The valid lint and scan rules.
-        skip_unknown: Whether to omit the entries for other codes and rules, instead of failing.
+        skip_invalid: Whether to omit the invalid entries, instead of failing.
 
     Raises:
         ConfigError: Lists all invalid entries.
@@ -152,27 +156,29 @@ def decode(
         except msgspec.ValidationError as error:
             problems.append(f"waiver {number}: {error}")
             continue
-        if bool(waiver.code) == bool(waiver.rule):
-            problems.append(f"waiver {number}: set either `code` or `rule`")
-        elif skip_unknown and (
-            _rule_error(waiver, rules) if waiver.rule else waiver.code not in codes
-        ):
-            continue
-        elif problem := _code_error(waiver, codes) if waiver.code else _rule_error(waiver, rules):
-            problems.append(f"waiver {number}: {problem}")
-        if not waiver.owner.strip() or not waiver.reason.strip():
-            problems.append(f"waiver {number}: owner and reason must not be empty")
-        if not is_iso_date(waiver.expires):
-            problems.append(
-                f"waiver {number}: expires must be a day such as 2027-01-31, not {waiver.expires!r}"
-            )
-        waivers.append(waiver)
-    if problems:
+        if errors := list(_entry_errors(waiver, codes, rules)):
+            problems += [f"waiver {number}: {error}" for error in errors]
+        else:
+            waivers.append(waiver)
+    if problems and not skip_invalid:
         raise ConfigError(where, problems)
     return tuple(waivers)
 
 
+def _entry_errors(waiver: Waiver, codes: Collection[str], rules: Collection[str]) -> Iterator[str]:
+    if bool(waiver.code) == bool(waiver.rule):
+        yield "set either `code` or `rule`"
+    elif problem := _code_error(waiver, codes) if waiver.code else _rule_error(waiver, rules):
+        yield problem
+    if not waiver.owner.strip() or not waiver.reason.strip():
+        yield "owner and reason must not be empty"
+    if not is_iso_date(waiver.expires):
+        yield f"expires must be a day such as 2027-01-31, not {waiver.expires!r}"
+
+
 def _code_error(waiver: Waiver, codes: Collection[str]) -> str | None:
+    if waiver.code in OBSOLETE:
+        return None  # A plan reports that the waiver covers no finding.
     if waiver.code not in codes:
         return f"there is no finding {waiver.code}"
     if waiver.code == Code.URGENT_NOTE:

@@ -1,7 +1,8 @@
 """The catalog of findings: the name, code, highest severity and traits of each.
 
 catalog.toml has the title, explanation and remedy of each name, and `make pages` generates
-docs/reference/findings.md from both files. A published code is never changed or reused.
+docs/reference/findings.md from both files. A published code is never changed or reused: to remove
+a finding, move its code to `RETIRED`.
 """
 
 from __future__ import annotations
@@ -11,6 +12,29 @@ import enum
 from pawl.core.model.findings.entry import Entry, Severity, Trait
 
 BLOCKER, WARNING, INFO = Severity.BLOCKER, Severity.WARNING, Severity.INFO
+
+RETIRED = frozenset(
+    {
+        "PAWL-C013",
+        "PAWL-E021",
+        "PAWL-E034",
+        "PAWL-G031",
+        "PAWL-G033",
+        "PAWL-H013",
+        "PAWL-H016",
+        "PAWL-K009",
+        "PAWL-N006",
+        "PAWL-P003",
+        "PAWL-P007",
+        "PAWL-W001",
+        "PAWL-W002",
+        "PAWL-W003",
+        "PAWL-W004",
+        "PAWL-W005",
+        "PAWL-W006",
+    }
+)
+"""The codes that only earlier releases report. Stored plans and waivers still contain them."""
 
 
 @enum.unique
