@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 from pawl.core.adapters.kube.kubeadm_config import for_rollback
-from pawl.core.adapters.kubeadm import commands
+from pawl.core.adapters.kubeadm import commands, kubelet_files
 from pawl.core.model.facts.kubeadm_flags import cri_socket, with_cri_socket, without_removed_flags
 from pawl.core.ports.hosts import KubeadmPart
 
@@ -142,3 +142,16 @@ def test_rollback_restores_the_cri_socket_flag_once() -> None:
     assert with_cri_socket('KUBELET_KUBEADM_ARGS="--v=2"\n', socket) == restored
     assert with_cri_socket(restored, socket) == restored
     assert cri_socket("containerRuntimeEndpoint: /run/x --anonymous-auth\n") == ""
+
+
+@pytest.mark.parametrize(
+    "config", ["maxPods: 1\nmaxPods: 9\n", "{maxPods: 9}", "maxPods: 9\n...\n", "["]
+)
+def test_moving_the_cri_socket_keeps_the_settings_of_an_unusual_file(config: str) -> None:
+    flags = 'KUBELET_KUBEADM_ARGS="--container-runtime-endpoint=/a.sock"\n'
+    written = "containerRuntimeEndpoint: /a.sock\nmaxPods: 9\n"
+    before = dict(zip(kubelet_files.PATHS, (config, flags), strict=True))
+    after = dict(zip(kubelet_files.PATHS, (written, 'KUBELET_KUBEADM_ARGS=""\n'), strict=True))
+    new_config, new_flags = kubelet_files.expected_files(before, after).values()
+    assert yaml.safe_load(new_config.text) == yaml.safe_load(written)
+    assert (new_config.diff, new_flags) == ((), ('KUBELET_KUBEADM_ARGS=""\n', ()))
