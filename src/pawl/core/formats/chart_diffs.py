@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from pawl.core.formats import crds
-from pawl.core.formats.diffs import Json, object_diff
+from pawl.core.formats.diffs import Json, comparable, object_diff
 
 Diff = tuple[str, ...]
 CREATED, DELETED = "+ the whole object", "- the whole object"
@@ -31,6 +31,8 @@ def describe(old: Json | None, new: Json | None) -> Diff:
     """Return the diff of an object, without the descriptions in a CRD. None is a missing object."""
     if new is None:
         return (DELETED,) if old else ()
+    if old and comparable(old) == comparable(new):  # Redacting a large object takes time.
+        return ()
     if new["kind"] == crds.KIND:
         old, new = _without_descriptions(old), _without_descriptions(new)
     diff = _secret_diff(old or {}, new) if new["kind"] == "Secret" else object_diff(old, new)
