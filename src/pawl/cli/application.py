@@ -7,6 +7,7 @@ the libraries of another.
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 from typing import get_args
 
@@ -57,8 +58,8 @@ def _require_local_paths(_: App, __: tuple[str, ...], arguments: ArgumentCollect
     """Reject a URL in place of a path, because s3://bucket would become the directory ./s3:."""
     for argument in arguments:
         is_path = Path in (argument.hint, *get_args(argument.hint))
-        if is_path and any("://" in token.value for token in argument.tokens):
-            raise ConfigError(argument.name, ["is a URL; use a local or mounted path"])
+        if is_path and any(re.search("://|^[^/]+:/", token.value) for token in argument.tokens):
+            raise ConfigError(argument.name, ["is a URL or a remote path; use a local path"])
 
 
 def _remember_options(_: App, __: tuple[str, ...], arguments: ArgumentCollection) -> None:

@@ -45,6 +45,28 @@ def test_version_that_is_set_only_in_a_map_is_not_skipped() -> None:
         versions_file.parse(text, "a.tfvars")
 
 
+@pytest.mark.parametrize(
+    ("other", "advice"),
+    [
+        ('versions = {\n  etcd = "3.6.14"\n}', "move it out of the map"),
+        ('Etcd = "v3.6.14"', "did you mean `etcd`"),
+        ("etcd = 3.6", "set it to a quoted version"),
+    ],
+)
+def test_version_under_the_short_name_is_not_skipped(other: str, advice: str) -> None:
+    with pytest.raises(ConfigError, match=advice):
+        versions_file.parse(f'kubernetes = "1.30.4"\n{other}\n', "a.tfvars")
+
+
+@pytest.mark.parametrize(
+    "other",
+    ["etcd = 3", 'tags {\n  Etcd = "true"\n}', 'charts = { etcd = "10.2.1" }', "etcd = var.hosts"],
+)
+def test_other_value_under_the_short_name_is_no_version(other: str) -> None:
+    text = f'kubernetes = "1.30.4"\n{other}\n'
+    assert versions_file.parse(text, "main.tf") == {"kubernetes": "1.30.4"}
+
+
 @pytest.mark.parametrize(("comment", "encoding"), [("\ufeff# é", "utf-8"), ("# é", "latin-1")])
 def test_proposed_commit_changes_no_other_byte(tmp_path, comment: str, encoding: str) -> None:
     def git(*words: str) -> bytes:

@@ -96,6 +96,7 @@ async def test_files_of_an_earlier_release_are_hidden(command: str, own: tuple[s
     (ignore_file,) = directory.rglob(".gitignore")
     ignore_file.unlink()
     create(directory, "pki/etcd-client.key", "pki/kubeconfig", "backups/shop-etcd-1-4711.db", *own)
+    create(directory, ".pawl/staging/journal.db", ".pawl/staging/output/hook.log")
     assert await drill.pawl(command) == 0
     assert staged(directory) == {"pawl.yaml", *own}
 
@@ -103,9 +104,10 @@ async def test_files_of_an_earlier_release_are_hidden(command: str, own: tuple[s
 @pytest.mark.parametrize(
     "command", ["etcd snapshot --directory", "report --out", f"plan --to {NEW} --out", "demo --dir"]
 )
+@pytest.mark.parametrize("url", ["s3://bucket/etcd", "ada@nas:/backups"])
 @virtual
-async def test_url_in_a_path_option_is_refused(command: str) -> None:
+async def test_url_in_a_path_option_is_refused(command: str, url: str) -> None:
     drill = Drill(workers=1)
-    assert await drill.pawl(f"{command} s3://bucket/etcd") == 4
+    assert await drill.pawl(f"{command} {url}") == 4
     assert "is a URL" in drill.out
     assert [path.name for path in drill.workstation().iterdir()] == ["pawl.yaml"]

@@ -5,6 +5,7 @@ The file is JSON, or a Terraform file that assigns each version as a quoted stri
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -28,6 +29,8 @@ PRODUCTS = {
 }
 """The product that each variable name refers to."""
 _HCL_SUFFIXES = (".tf", ".tfvars", ".tofu")
+_RELEASE_PREFIX = {"etcd": re.compile(r'"?v?3\.\d'), "kubernetes": re.compile(r'"?v?1\.\d\d')}
+"""Tells a product's version from other values under its name, such as a count or a machine type."""
 
 
 def parse(text: str, source: str) -> DesiredVersions:
@@ -147,15 +150,14 @@ def _hcl_versions(text: str) -> list[hcl.Assignment]:
 
 def _unreadable_version_fix(found: hcl.Assignment) -> str | None:
     """Return how to make a version readable, or None if the assignment is not a version."""
-    if found.expression == "null":
+    is_release_like = _RELEASE_PREFIX[PRODUCTS[found.name.lower()]].match(found.expression)
+    if found.expression == "null" or not (_has_suffix(found.name) or is_release_like):
         return None
     if found.is_in_map:
-        return "move it out of the map" if _has_suffix(found.name) else None
+        return "move it out of the map"
     if found.value is not None:
         return f"did you mean `{found.name.lower()}`?"
-    if _has_suffix(found.name) or found.expression[0].isdigit():
-        return "set it to a quoted version"
-    return None
+    return "set it to a quoted version"
 
 
 def _has_suffix(name: str) -> bool:

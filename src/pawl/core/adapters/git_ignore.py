@@ -59,14 +59,16 @@ def create_ignored(directory: Path, patterns: Sequence[str]) -> Path:
 
 def ignore_existing(config: Config, path: Path) -> None:
     """Hide the files that an earlier release has left for the pawl.yaml at `path`."""
-    for directory, patterns in (
-        (config.state, STATE_FILES),
-        (config.backup.directory, SNAPSHOTS),
-        (path.parent / CREDENTIALS_DIRECTORY, CREDENTIALS),
-    ):
+    # A renamed cluster, or another configuration in this directory, has its own state directory.
+    states = [Path(config.state), *path.parent.glob(".pawl/*/")]
+    directories: list[tuple[Path, Sequence[str]]] = [(state, STATE_FILES) for state in states]
+    directories.append((path.parent / CREDENTIALS_DIRECTORY, CREDENTIALS))
+    if config.backup.directory:
+        directories.append((Path(config.backup.directory), SNAPSHOTS))
+    for directory, patterns in directories:
         with suppress(OSError):
-            if directory and any(any(Path(directory).glob(p.strip("/"))) for p in patterns):
-                _ignore(Path(directory), patterns)
+            if any(any(directory.glob(p.strip("/"))) for p in patterns):
+                _ignore(directory, patterns)
 
 
 def _ignore(directory: Path, patterns: Sequence[str]) -> None:

@@ -44,6 +44,17 @@ INVALID = {
     "tab.yml": (b"all:\n\thosts:\n", 2),
     "quote.toml": (b"[e.hosts]\nn = { a = b }\n", 2),
 }
+UNRELATED = {
+    "patches/kube-scheduler+merge.yaml": b"apiVersion: v1\nkind: Pod\nspec:\n  priority: 1\n",
+    "cluster.tfvars": b'cluster_name = "shop"\nzones = [\n  "a",\n]\n',
+    "extra.yml": b"kube_version: v1.30.1\n",
+    "playbook.yml": b"- name: Reboot\n  hosts: all\n",
+    "README": b"The production inventory\n",
+    "ansible.pub": b"ssh-ed25519 AAAA ada@example.com\n",
+    "files/ca.pem": b"-----BEGIN CERTIFICATE-----\n",
+    "diagram.png": b"\x89PNG a\r\n\x1a\n\0\0",
+}
+"""Files that people keep in an inventory directory, and from which Ansible takes no hosts."""
 LIST_HOSTS = """
 import json, sys
 from ansible.errors import AnsibleError
@@ -73,6 +84,9 @@ def directory(tmp_path_factory):
     path = tmp_path_factory.mktemp("inventories")
     for name, content in (VALID | {name: case[0] for name, case in INVALID.items()}).items():
         (path / name).write_bytes(content)
+    for name, content in (UNRELATED | {"a.ini": b"[e]\nn a=1\n", "ungrouped": b"m b=2\n"}).items():
+        (path / "mixed" / name).parent.mkdir(parents=True, exist_ok=True)
+        (path / "mixed" / name).write_bytes(content)
     return path
 
 
@@ -84,12 +98,12 @@ def reference(directory):
         "ANSIBLE_HOME": str(directory / ".ansible"),
         "ANSIBLE_INVENTORY_UNPARSED_FAILED": "true",
     }
-    command = [sys.executable, "-c", LIST_HOSTS, *VALID, *INVALID]
+    command = [sys.executable, "-c", LIST_HOSTS, "mixed", *VALID, *INVALID]
     done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, check=True)
     return json.loads(done.stdout)
 
 
-@pytest.mark.parametrize("name", VALID)
+@pytest.mark.parametrize("name", [*VALID, "mixed"])
 def test_hosts_groups_and_variables_are_those_of_ansible(directory, reference, name):
     expected = {
         host: (
@@ -110,6 +124,14 @@ def test_inventory_that_ansible_rejects_is_refused_with_the_line(directory, refe
     assert reference[name] is None
     with pytest.raises(ConfigError, match=rf"line {INVALID[name][1]}\b"):
         ansible.read(directory / name)
+
+
+@pytest.mark.parametrize("name", INVALID)
+def test_broken_inventory_in_a_directory_is_not_skipped(tmp_path, name):
+    (tmp_path / "a.ini").write_text("[e]\nfirst\n")
+    (tmp_path / name).write_bytes(INVALID[name][0])
+    with pytest.raises(ConfigError, match=name):
+        ansible.read(tmp_path)
 
 
 def test_variable_file_must_be_a_mapping(tmp_path):

@@ -466,7 +466,9 @@ def test_every_local_path_setting_rejects_a_url(tmp_path: Path) -> None:
     assert "hunter2" not in str(found)
 
 
-@pytest.mark.parametrize("given", ["nas:/etcd", "ops@nas:etcd", "file:///srv", "$HOME/etcd"])
+@pytest.mark.parametrize(
+    "given", ["nas:/etcd", "ops@nas:etcd", "file:///srv", "$HOME/etcd", "backups/${CLUSTER}"]
+)
 def test_remote_path_is_rejected_unless_it_is_marked_as_local(
     valid_config: dict[str, Any], tmp_path: Path, given: str
 ) -> None:

@@ -2,7 +2,7 @@
 
 The formats and the variable precedence are those of
 https://docs.ansible.com/ansible/latest/inventory_guide/intro_inventory.html. Scripts, plugins and
-Jinja expressions are never run. Content that Ansible rejects is an error.
+Jinja expressions are never run. An inventory that Ansible rejects is an error.
 """
 
 from __future__ import annotations
@@ -37,6 +37,11 @@ _IGNORED = re.compile(
 """Entries of an inventory directory that Ansible's defaults or kubespray's ansible.cfg skip."""
 _YAML = re.compile(r"""^(?:---|\{|["']?[\w.-]+["']?:(?:\s|$))""", re.MULTILINE)
 """Matches a line that only a YAML inventory has. Such a file needs no extension."""
+_INVENTORY_NAME = re.compile(r"(hosts|inventory).*|.*\.ini")
+_INVENTORY_LINE = re.compile(
+    r"""\A#!|^plugin:|^\[\w|^\s+"?(hosts|children|vars)"?:\s*([-#{]|$)""", re.MULTILINE
+)
+"""Matches a script, a plugin's configuration, an INI section or a part of a YAML group."""
 _PORT = re.compile(r"(?:\[([0-9a-fA-F:]+)\]|((?:[^:\[\]]|\[[^\]]*\])+)):([0-9]+)")
 _RANGE = re.compile(r"\[(?:([0-9]*):([0-9]+)|([a-zA-Z]):([a-zA-Z]))(?::([1-9][0-9]*))?\]")
 _REFERENCE = re.compile(r"\{\{\s*(\w+)\s*\}\}")
@@ -81,8 +86,28 @@ def sources(path: Path) -> Iterator[Path]:
         yield path
         return
     for entry in sorted(path.iterdir()):
-        if not _IGNORED.fullmatch(entry.name) and (entry.is_file() or entry.is_dir()):
+        if _IGNORED.fullmatch(entry.name):
+            continue
+        if entry.is_dir() or (entry.is_file() and not _is_unrelated(entry)):
             yield from sources(entry)
+
+
+def _is_unrelated(file: Path) -> bool:
+    """Return whether a file in an inventory directory is no inventory, not even a broken one.
+
+    Ansible skips the files that it cannot parse, such as Kubespray's `patches` or Terraform's
+    files. Skipping an inventory with an error would lose hosts, so that remains an error.
+    """
+    data = user_files.read_if_possible(file)
+    if not data or encryption_notice(data) or _INVENTORY_NAME.fullmatch(file.name):
+        return False
+    if _INVENTORY_LINE.search(data.decode(user_files.encoding_of(data), "replace")):
+        return False
+    try:
+        _Inventory(file.parent, {}).load(file)
+    except ConfigError:
+        return True
+    return False
 
 
 def variable_files(path: Path) -> Iterator[Path]:

@@ -133,10 +133,17 @@ def _path_problems(data: Mapping[str, Any], base: Path) -> Iterator[str]:
                 f"{location}: is a URL or a remote path, but pawl uses only local paths here; "
                 "use a local or mounted path. If its name contains `:`, start it with `./`"
             )
-        elif given.startswith("$"):
+        elif _has_variable(given, base):
             yield f"{location}: pawl does not expand variables; write the path, or use `~`"
         elif kind == "file" and not (path := resolve_path(base, given)).is_file():
             yield f"{location}: no file at {path}; correct the path"
+
+
+def _has_variable(given: str, base: Path) -> bool:
+    """Return whether a `$` in a path is meant as a variable, and not as a part of a name."""
+    if "$" not in given or given.startswith("./"):
+        return False
+    return given.startswith("$") or not resolve_path(base, given).exists()
 
 
 def _ssh_problems(ssh: Mapping[str, Any], hosts: list[Mapping[str, Any]]) -> Iterator[str]:
