@@ -47,6 +47,7 @@ EXCEPTIONS = {
 """The number of other clients in each module, and why they need no `http_client`."""
 HOST_CLIENT = re.compile(r"(?<!-v )\b(curl -|wget -|ctr .*\bpull|docker pull|apt-get |dnf |yum )")
 HOST_EXCEPTIONS = {
+    "containerd.sh": (1, "containerd's socket, without a proxy"),
     "crictl.sh": (1, "the proxy of containerd"),
     "download.sh": (2, "the proxy of the package manager"),
     "guard.sh": (1, "the cluster's API, without a proxy"),

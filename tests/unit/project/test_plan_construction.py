@@ -21,6 +21,7 @@ OTHER_BUILDERS = {
     ("MaintainNode", "core/planning/downgrade.py:_uncordon_other_nodes"): "It only uncordons.",
     ("UpgradeNode", "core/planning/repair.py"): "A repair starts a kubelet without a drain.",
     ("StageBinaries", "core/planning/repair.py"): "A repair stages while the API is down.",
+    ("UpdateInventory", "core/planning/kubespray.py:_with_etcd_updates"): "It sets only etcd.",
 }
 STEP_ID = r"(?:\b(?:\w*step\w*|s|each|following|upgrade)\.id|\.step|\bstep(?:_id)?)\b"
 STRING_METHODS = r"(?:startswith|endswith|r?split|r?partition|removeprefix|removesuffix|r?find)"

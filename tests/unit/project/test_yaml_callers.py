@@ -11,6 +11,7 @@ CALLERS = {
     "core/documents/trees.py": "the reader of Kubernetes YAML",
     "core/documents/writing.py": "the writer of Kubernetes YAML",
     "core/adapters/yaml_file.py": "reads pawl's own files, and Ansible's",
+    "core/adapters/config/variable_text.py": "edits Ansible's files at the parser's positions",
     "infra/aws/problems.py": "reads CloudFormation templates, which have their own tags",
 }
 

@@ -11,6 +11,7 @@ import msgspec
 from pawl.core.model import waivers
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.findings import Code, Trait
+from pawl.core.model.findings.catalog import OBSOLETE
 from pawl.core.model.release_notes import Acknowledgement
 
 
@@ -73,7 +74,7 @@ def add(path: Path, added: Sequence[waivers.Waiver], today: str) -> None:
     except ConfigError as error:
         problems = [problem.removeprefix("waiver 1: ") for problem in error.problems]
         raise ConfigError("pawl check waive", problems) from error
-    if obsolete := [waiver.code for waiver in added if waiver.code in waivers.OBSOLETE]:
+    if obsolete := [waiver.code for waiver in added if waiver.code in OBSOLETE]:
         raise ConfigError("pawl check waive", [f"no plan reports {code}" for code in obsolete])
     if (expires := min(waiver.expires for waiver in added)) < today:
         raise ConfigError("pawl check waive", [f"--expires {expires} is in the past"])

@@ -18,7 +18,7 @@ import msgspec
 from pawl.core.model.dates import is_iso_date
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.findings import Code, Finding, Trait, finding
-from pawl.core.model.findings.catalog import RETIRED
+from pawl.core.model.findings.catalog import OBSOLETE
 from pawl.core.model.path_patterns import matches
 from pawl.core.model.similar_findings import merge_reasons
 
@@ -28,9 +28,6 @@ ACKNOWLEDGMENTS = "acknowledgments"
 """The key in the waivers file that lists the acknowledged release notes."""
 _CODE_PATTERNS = ("subject", "where")
 _RULE_PATTERNS = ("api_version", "kind", "namespace", "name")
-OBSOLETE = RETIRED | {code for code in Code if code.startswith("PAWL-R")}
-"""The codes whose waivers have no effect, but stay valid because an earlier release accepted them.
-No plan contains the findings of a rehearsal."""
 
 
 def format_blocker(blocker: Finding) -> str:

@@ -53,7 +53,9 @@ def _comparable(plan: Plan) -> Plan:
     steps = tuple(
         replace(
             s,
-            action=SpreadReplicas(before=()) if isinstance(s.action, SpreadReplicas) else s.action,
+            action=replace(s.action, before=())
+            if isinstance(s.action, SpreadReplicas)
+            else s.action,
             slot=s.slot and replace(s.slot, workloads={}, spare=UNSET),
             why="",
             risk="",

@@ -341,3 +341,8 @@ class Code(Entry):
     CONTROLLER_STUCK = "PAWL-R010", WARNING
     OBJECTS_CHANGED = "PAWL-R011", INFO
     NEW_API_WARNING = "PAWL-R012", INFO
+
+
+OBSOLETE = RETIRED | {code for code in Code if code.startswith("PAWL-R")}
+"""The codes whose waivers have no effect, but stay valid because an earlier release accepted them.
+No plan contains the findings of a rehearsal."""
