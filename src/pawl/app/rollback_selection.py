@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from itertools import islice
 
 from msgspec import Struct
@@ -24,7 +23,7 @@ from pawl.app.rollbacks.restore import (
 )
 from pawl.core.engine.run_journal import read_run_outline
 from pawl.core.model.actions.action import is_unread
-from pawl.core.model.errors import JournalLost, PawlError, Refused
+from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.plan import Origin, Plan, Target
@@ -42,7 +41,7 @@ from pawl.core.planning.rollback.caveats import unknown_history
 from pawl.core.planning.rollback.paths import describe_failed_rehearsal
 from pawl.core.planning.rollback.target import RollbackRequest, choose_target, previous_etcd
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
-from pawl.core.ports.lock import check_free
+from pawl.core.ports.lock import Locked, check_free
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.rules import etcd
 from pawl.core.rules.diagnosis import diagnose
@@ -105,8 +104,12 @@ async def find_rollback(
         Refused: A run is in progress, or the rollback is impossible or ambiguous. The error lists
             the alternatives.
     """
-    with suppress(JournalLost):  # A preview needs no shared database, and a run takes the lock.
+    try:
         check_free(cluster.lock)
+    except PawlError as error:
+        # A preview needs neither a shared database nor a writable disk, and a run takes the lock.
+        if isinstance(error, Locked) or not is_preview:
+            raise
     _require_no_interrupted_repair(cluster)
     history = await read_history(cluster, request.run)
     selection = await select_rollback(cluster, history, request, report, is_preview=is_preview)

@@ -6,9 +6,11 @@ import json
 import os
 import re
 import shlex
+import sqlite3
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -149,8 +151,22 @@ async def test_damage_that_is_found_late_does_not_crash_a_preview() -> None:
     assert 3 in codes
 
 
+@pytest.mark.parametrize(
+    "damage", ["UPDATE plans SET body = substr(body, 1, 20)", "DELETE FROM plans"]
+)
+@virtual
+async def test_damaged_plan_of_an_upgrade_does_not_block_its_rollback(damage: str) -> None:
+    drill, journal = await partly_upgraded()
+    with closing(sqlite3.connect(journal)) as database:
+        database.executescript(f"DROP TRIGGER plans_keep; DROP TRIGGER plans_stay; {damage}")
+        (run,) = database.execute("SELECT run FROM events WHERE run != ''").fetchone()
+    for line in ("rollback", f"rollback {run}", f"rollback --to {OLD} --yes"):
+        assert await drill.pawl(line) == 0, line
+    assert set(drill.versions("kube-apiserver")) == {OLD}
+
+
 @pytest.mark.system
-def test_full_disk_is_named_as_the_cause(tmp_path: Path) -> None:
+def test_full_or_read_only_disk_is_named_as_the_cause(tmp_path: Path) -> None:
     """The state directory, the cache and the temporary directory are all on the full disk."""
     script = f"""
         mount -t tmpfs -o size=4m tmpfs "$PWD" && cd "$PWD" || exit 1
@@ -161,10 +177,13 @@ def test_full_disk_is_named_as_the_cause(tmp_path: Path) -> None:
         for line in status "plan --to 1.37" runs "check waive PAWL-U003 --reason x"; do
             pawl $line
         done
+        rm -f ../filler .pawl/demo/journal.db-* && mount -o remount,ro,bind "$TMPDIR"
+        pawl rollback --to 1.36
     """
     text = subprocess.check_output(["unshare", "-rm", "sh", "-c", script], cwd=tmp_path, text=True)
-    assert re.findall(r"exit code (\d+)", text) == ["0", "0", "3", "3", "4", "4"], text
-    status, plan, runs, waive = text.split("exit code")[2:6]
+    assert re.findall(r"exit code (\d+)", text) == ["0", "0", "3", "3", "4", "4", "3"], text
+    status, plan, runs, waive, rollback = text.split("exit code")[2:7]
     assert all("the disk is full" in output for output in (status, plan, runs)), text
     assert "worker-1" in status
     assert ".pawl-waivers.yaml: No space left on device" in waive
+    assert "remounted read-only" in " ".join(rollback.split())

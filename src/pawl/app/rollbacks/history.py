@@ -12,7 +12,7 @@ from pawl.app.reporting.report import recent_runs
 from pawl.core.engine import run_records, upgrade_records
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.engine.run_journal import read_run_state
-from pawl.core.model.errors import Unreachable
+from pawl.core.model.errors import JournalLost, PawlError, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate
@@ -46,8 +46,8 @@ async def read_history(cluster: ClusterPorts, requested_run: str = "") -> Histor
     state, stored = await _observe_with_records(cluster)
     await run_records.close_if_superseded(cluster, state)
     plans = dict(recent_runs(journal))
-    if requested_run in journal.runs():
-        plans[requested_run] = journal.plan(read_run_state(journal, requested_run).plan, past=True)
+    if requested := journal_run(cluster, requested_run):
+        plans[requested_run] = requested[0]
     upgrades: list[UpgradeRecord] = []
     unfinished, served = None, [stored.rolled_back]
     for index, (run, plan) in enumerate(plans.items()):
@@ -109,8 +109,14 @@ def _is_unreached(record: UpgradeRecord, state: ClusterState) -> bool:
 
 
 def journal_run(cluster: ClusterPorts, run: str) -> tuple[Plan, RunState] | None:
-    """Return a run's plan and progress, or None if the journal does not have the run."""
+    """Return a run's plan and progress, or None if the journal lacks the run or its plan is
+    damaged. A rollback then uses the records in the cluster, as on another workstation."""
     if run not in cluster.journal.runs():
         return None
     view = read_run_state(cluster.journal, run)
-    return cluster.journal.plan(view.plan, past=True), view
+    try:
+        return cluster.journal.plan(view.plan, past=True), view
+    except JournalLost:
+        raise
+    except (KeyError, PawlError):
+        return None

@@ -257,9 +257,10 @@ def _explain_error(error: _StorageError, path: Path) -> str:
     if isinstance(error, UnicodeError) or any(symptom in text for symptom in _CORRUPTION):
         command = shlex.join(["mv", str(path), f"{path}.corrupt"])
         return f"it is corrupt. Move it away with `{command}`, and run again."
-    if "full" in text or _is_disk_full(path.parent):
+    write_error = _test_write(path.parent)
+    if "full" in text or write_error in (errno.ENOSPC, errno.EDQUOT):
         return "the disk is full. Free some space and run again."
-    if "i/o error" in text:
+    if "i/o error" in text or write_error == errno.EROFS:
         return (
             "its disk has an I/O error, or was remounted read-only after one. Check `dmesg`, fix "
             "the disk and run again."
@@ -271,15 +272,15 @@ def _explain_error(error: _StorageError, path: Path) -> str:
     return f"{error}."
 
 
-def _is_disk_full(directory: Path) -> bool:
-    """Return whether a test write fails for lack of blocks, inodes or quota.
+def _test_write(directory: Path) -> int | None:
+    """Return the errno of a test write, or None if it succeeds.
 
-    SQLite reports an I/O error instead if it cannot create or extend its -shm file.
+    SQLite hides the cause if it cannot create or extend its -shm file.
     """
     existing = next(each for each in (directory, *directory.parents) if os.path.exists(each))
     try:
         with tempfile.TemporaryFile(dir=existing) as file:
             file.write(bytes(_TEST_WRITE_BYTES))
     except OSError as error:
-        return error.errno in (errno.ENOSPC, errno.EDQUOT)
-    return False
+        return error.errno
+    return None
