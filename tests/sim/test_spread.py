@@ -50,7 +50,7 @@ async def lost_spread(cluster: SimCluster, plan: Plan) -> list[str]:
     ended = await run_plan(cluster, plan, holder="last")
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     events = cluster.journal.events(RUN)
-    tasks = follow_ups(plan, events, (), cluster.config.layout, completed=True)
+    tasks = follow_ups(plan, events, (), completed=True)
     return [task for task in tasks if task.startswith("Spread")]
 
 
