@@ -21,6 +21,8 @@ _NOISE = re.compile(
 )
 _EXIT = re.compile(r"\S+\.service: ")
 _WARNING = re.compile(r"^W\d{4} .*", re.MULTILINE)
+_DETAIL = re.compile(r',"(?:ts|caller|stacktrace)":"[^"\n]*"')
+"""Matches the fields of etcd's log lines that do not help an operator."""
 _VARYING = re.compile(r"\d+")
 _STOP = re.compile(r"^Stopping .*\.\.\.\n(?:.*\n)*?Stopped .*", re.MULTILINE)
 """Matches the log lines of a requested stop of a systemd unit. systemd logs no "Stopping" for an
@@ -49,7 +51,7 @@ def last_error(log: str) -> str:
     """Return the last of the `relevant_lines` that is the component's own error, or else the last
     line that systemd has logged about its exit. Return "" if the log has no error."""
     # A healthy API server also warns about its etcd connections, which would be a false lead.
-    log = _WARNING.sub("", log)
+    log = _DETAIL.sub("", _WARNING.sub("", log))
     errors = [text for text in relevant_lines(log) if _ERROR.search(text)]
     return next((text for text in reversed(errors) if not _EXIT.match(text)), "".join(errors[-1:]))
 

@@ -35,8 +35,8 @@ __all__ = [
     "is_explained", "unexplained_sources",
 ]  # fmt: skip
 
-MAX_CAUSES = 3
-"""The number of causes that are described in full."""
+MAX_LINES = 14
+"""The number of lines for the causes that are described in full."""
 ROLLBACK = "pawl rollback"
 _VERDICTS = {"is": "is", "is-not": "is not", "may-be": "may be"}
 _SYMPTOMS = (
@@ -348,14 +348,20 @@ def unexplained_sources(state: ClusterState, causes: Sequence[Cause]) -> list[Un
 
 def describe(causes: Sequence[Cause]) -> list[str]:
     """Return one paragraph for each of the first causes, and one line for everything else."""
-    paragraphs, given = [], set[str]()
-    for cause in causes[:MAX_CAUSES]:
+    paragraphs, given, room = list[str](), set[str](), MAX_LINES
+    for cause in causes:
         lines = [cause.summary, *cause.evidence, cause.verdict]
-        if cause.advice and cause.advice not in given:
+        # The same rollback repairs every component that it is advised for.
+        key = cause.command if cause.command == ROLLBACK else cause.advice
+        if cause.advice and key not in given:
             lines.append(cause.advice)
-        given.add(cause.advice)
-        paragraphs.append("\n    ".join(lines))
-    rest = [f"{cause.component} on {abbreviate(cause.hosts)}" for cause in causes[MAX_CAUSES:]]
+        given.add(key)
+        paragraph = "\n    ".join(lines)
+        room -= len(paragraph.splitlines())
+        if room < 0 and paragraphs:
+            break
+        paragraphs.append(paragraph)
+    rest = [f"{each.component} on {abbreviate(each.hosts)}" for each in causes[len(paragraphs) :]]
     line = f"Also failing: {'; '.join(rest)}. " if rest else ""
     if consequences := [each for cause in causes for each in cause.consequences]:
         line += f"Consequences: {'; '.join(consequences)}."

@@ -112,6 +112,14 @@ async def test_warning_of_a_killed_component_is_not_its_error(root: Path) -> Non
     assert (cause.component, cause.evidence) == (API, ())
 
 
+async def test_error_of_etcd_has_no_stack_trace(root: Path) -> None:
+    (log,) = root.glob("logs/*/*/4.log")
+    entry = {"level": "fatal", "ts": "2027", "msg": "discovery failed", "stacktrace": "main.go:31"}
+    log.write_text(f"2027-01-05T21:13:53Z stderr F {json.dumps(entry, separators=(',', ':'))}\n")
+    (line,) = (await first_cause(root)).evidence
+    assert line.endswith('{"level":"fatal","msg":"discovery failed"}')
+
+
 async def test_missing_file_is_the_cause_even_if_the_log_cannot_be_read(root: Path) -> None:
     (root / "policy.yaml").unlink()
     cause = await first_cause(root, LostConnection())
