@@ -13,7 +13,7 @@ from pawl.core.formats.diffs import Json, object_diff
 from pawl.core.formats.merge import merge
 from pawl.core.model.changes import AnnouncedChange, ObjectUpdate, UnannouncedChange
 from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS
-from pawl.core.model.facts.images import FROZEN_REGISTRY, registry_of, split_tag
+from pawl.core.model.facts.images import FROZEN_REGISTRY, REGISTRY, registry_of, split_tag
 from pawl.core.model.findings import Code, Finding, finding
 
 Objects = Mapping[str, Json | None]
@@ -67,7 +67,9 @@ def upgraded(subject: str, base: Json | None, live: Json, new: Json) -> tuple[Js
 def _upgraded_image(base: str, live: str, new: str) -> str:
     """Return the new version from the repository that the operator has chosen, if any."""
     (default, default_tag), (own, own_tag), (next_default, tag) = map(split_tag, (base, live, new))
-    if own == default or registry_of(live) == FROZEN_REGISTRY:
+    # Both kubeadm releases use the current `imageRepository`, which can be newer than the image.
+    has_new_repository = registry_of(live) == REGISTRY != registry_of(new)
+    if own == default or has_new_repository or registry_of(live) == FROZEN_REGISTRY:
         own = next_default
     elif default_tag.startswith("v") and own_tag[:1].isdigit():  # as on Docker Hub
         tag = tag.removeprefix("v")

@@ -4,15 +4,23 @@ from __future__ import annotations
 
 from typing import Any
 
+import msgspec
 import pytest
 
+from pawl.core.adapters.kube.objects import WorkloadObject
+from pawl.core.adapters.kube.rollouts import as_add_on
 from pawl.core.formats.kubeadm_objects import main_container, upgraded
 from pawl.core.formats.merge import merge
+from pawl.core.model.facts.add_ons import at_release, release_of
 from pawl.core.model.version import Version
 from pawl.core.release_data import corefile
 from pawl.core.rules import coredns
 
 A, B, C = ({"key": name} for name in "abc")
+
+
+def workload(name: str, image: str) -> dict[str, Any]:
+    return {"spec": {"template": {"spec": {"containers": [{"name": name, "image": image}]}}}}
 
 
 @pytest.mark.parametrize(
@@ -63,15 +71,33 @@ def test_conflict_names_the_field_and_keeps_the_live_value(base: Any, live: Any,
     ],
 )
 def test_image_gets_the_new_version_in_the_operators_repository(live: str, expected: str) -> None:
-    def workload(name: str, image: str) -> dict[str, Any]:
-        return {"spec": {"template": {"spec": {"containers": [{"name": name, "image": image}]}}}}
-
     base, new = (
         workload("coredns", f"registry.k8s.io/coredns/coredns:{tag}")
         for tag in ("v1.11.3", "v1.12.0")
     )
     merged, conflicts = upgraded(coredns.WORKLOAD, base, workload("dns", live), new)
     assert (main_container(merged), conflicts) == ({"name": "dns", "image": expected}, [])
+
+
+def test_stock_image_follows_a_changed_image_repository() -> None:
+    base, live, new = (
+        workload("coredns", image)
+        for image in (
+            "mirror.example/coredns:v1.11.3",
+            "registry.k8s.io/coredns/coredns:v1.11.3",
+            "mirror.example/coredns:v1.12.0",
+        )
+    )
+    assert upgraded(coredns.WORKLOAD, base, live, new) == (new, [])
+
+
+def test_sidecar_in_first_place_does_not_count_as_the_add_on() -> None:
+    found = workload("coredns", "registry.k8s.io/coredns/coredns:v1.11.3")
+    found["metadata"] = {"namespace": "kube-system", "name": "coredns"}
+    found["spec"]["template"]["spec"]["containers"].insert(0, {"name": "log", "image": "log:2.0.0"})
+    add_on = as_add_on("Deployment", msgspec.convert(found, WorkloadObject))
+    assert release_of(add_on) == "1.11.3"
+    assert dict(at_release(add_on.images, "1.11.1"))["log"] == "log:2.0.0"
 
 
 def test_no_supported_coredns_release_needs_a_corefile_migration() -> None:

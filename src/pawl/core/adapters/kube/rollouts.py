@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import UNSET
 
 from pawl.core.adapters.kube.objects import WorkloadObject, WorkloadSpec
+from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.core.model.facts.workloads import AddOn, Images
 from pawl.core.model.plural import counted
 
@@ -41,9 +42,12 @@ def as_add_on(kind: str, workload: WorkloadObject) -> AddOn:
     # Only a DaemonSet has these counts. They are stale until its controller has seen the change.
     is_current = status.observed_generation >= workload.metadata.generation
     desired = status.desired_scheduled if is_current else 0
+    key = f"{workload.metadata.namespace}/{kind}/{workload.metadata.name}"
+    # The first image has the add-on's version, but `kubectl patch` inserts a sidecar before it.
+    images = sorted(images_of(workload.spec), key=lambda pair: pair[0] != KUBEADM_ADD_ONS.get(key))
     return AddOn(
-        workload=f"{workload.metadata.namespace}/{kind}/{workload.metadata.name}",
-        images=images_of(workload.spec),
+        workload=key,
+        images=tuple(images),
         rolling=rollout_blocker(kind, workload) or "",
         externally_managed=ADDON_MANAGER_LABEL in (workload.metadata.labels or {}),
         is_on_delete=workload.spec.update_strategy.type == "OnDelete" or UNSET,

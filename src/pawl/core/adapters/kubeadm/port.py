@@ -19,7 +19,7 @@ from pawl.core.adapters.kubeadm.rendering import Renderer, installed_kubeadm
 from pawl.core.formats import package_sources
 from pawl.core.model.actions import StageImages
 from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
-from pawl.core.model.errors import StepFailed, Temporary
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import flags, kubeadm_flags
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.settings.layout import KUBELET_CONFIG, LayoutConfig
@@ -127,7 +127,16 @@ class LiveKubeadm:
         between does not mistake kubeadm's defaults for the operator's settings.
         """
         await self._saved.save(host, "apply", objects.SavedUpdate(update, overwritten=True), epoch)
-        restored = await self._run(host, "apply", release, epoch)
+        live = await objects.read(self._client, update.before)
+        try:
+            restored = await self._run(host, "apply", release, epoch)
+        except StepFailed as error:
+            # The operator may abort or roll back instead of resuming. The old version in
+            # kubeadm-config also makes a new plan include this step again.
+            if not isinstance(error, Temporary):  # Otherwise, an earlier kubeadm may still run.
+                with suppress(StepFailed, Unreachable):
+                    await objects.restore(self._client, live)
+            raise
         restored += await objects.restore(self._client, update.after)
         await self._saved.save(host, "apply", objects.SavedUpdate(update), epoch)
         return restored

@@ -217,10 +217,15 @@ async def test_settings_survive_a_failure_after_kubeadm_has_overwritten_them(nod
     await node.stage(NEW)
     (node.directory / f"opt/kubelet/{NEW}/kubeadm").rename(real)
     await node.stage(NEW, f'{real} "$@"; [ "$1" != upgrade ]')
+    role, before = "kube-system/Role/kubeadm:kubelet-config", await snapshot(node)
     with pytest.raises(StepFailed, match="upgrade apply"):
         await node.upgrade(NEW)
-    role = "kube-system/Role/kubeadm:kubelet-config"
-    assert RULE not in (await node.get(role))["rules"]
+    assert before.items() <= (await snapshot(node)).items()
+
+    # A killed process cannot restore them, so the next attempt does.
+    stock = await node.get(role)
+    stock["rules"].remove(RULE)
+    await node.client.send("PUT", path_of(role), stock, Json)
     await node.stage(NEW)
     assert role in [change.subject for change in await node.upgrade(NEW)]
     assert RULE in (await node.get(role))["rules"]
