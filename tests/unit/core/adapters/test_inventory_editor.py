@@ -51,6 +51,8 @@ def test_every_host_gets_the_values_wherever_they_were_defined(
         ("# é\r\nv:   1.2.3  # why\r\nw: 1\r\n", "# é\r\nv:   4.5.6  # why\r\nw: 1\r\n"),
         ("\ufeffv: '1.2.3'\n", '\ufeffv: "4.5.6"\n'),
         ("v:\nw: 1\n", "v: 4.5.6\nw: 1\n"),
+        ("v: 1.2.3\nw: 1\t# why\n", "v: 4.5.6\nw: 1\t# why\n"),
+        ('{\n\t"v": "1.2.3"\n}\n', '{\n\t"v": "4.5.6"\n}\n'),
         ("v: >-\n  {{ x }}\n\nw: 1\n", "v: 4.5.6\n\nw: 1\n"),
         ("v: &a 1.2.3\nw: *a\n", "v: &a 4.5.6\nw: *a\n"),
         ("w: &a 1.2.3\nv: *a\n", "w: &a 1.2.3\nv: 4.5.6\n"),
@@ -95,3 +97,13 @@ def test_link_and_mode_are_kept_and_other_groups_are_untouched(tmp_path: Path) -
     kubespray.InventoryFiles(config).write({"etcd_version": "3.6.14"})
     assert (shared.read_text(), shared.stat().st_mode & 0o777) == ("etcd_version: 3.6.14\n", 0o640)
     assert (variables / "staging.yml").read_text() == "etcd_version: 3.5.1\n"
+
+
+def test_definition_that_no_edit_reaches_is_reported(tmp_path: Path) -> None:
+    (tmp_path / "group_vars").mkdir()
+    (tmp_path / "hosts").write_text(HOSTS)
+    file = tmp_path / "group_vars/all.yml"
+    file.write_text("defaults: &defaults\n  etcd_version: 3.5.1\n<<: *defaults\n")
+    editor = kubespray.InventoryFiles(KubesprayConfig(inventory=str(tmp_path / "hosts"))).editor()
+    assert editor.set({"etcd_version": "3.6.14"}) == {}
+    assert editor.not_editable == {"etcd_version": file}

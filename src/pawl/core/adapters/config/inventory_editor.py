@@ -87,7 +87,11 @@ class InventoryEditor:
         except variable_text.NotEditable:
             self.not_editable[name] = file
             return {}
-        return {file: text for file, text in texts.items() if text != self._texts.get(file)}
+        edited = {file: text for file, text in texts.items() if text != self._texts.get(file)}
+        # Ansible can find a definition that pawl does not, such as one behind a merge key.
+        if not edited and isinstance(value, str):
+            self.not_editable[name] = next((f for f, text in texts.items() if name in text), file)
+        return edited
 
     def _file_for_all_hosts(self) -> Path:
         entry = self._entry("group_vars", "all") or self._directory / "group_vars/all"

@@ -64,8 +64,9 @@ def with_definitions(text: str, variables: Variables) -> str:
 
 def _compose(text: str) -> yaml.Node | None:
     try:
-        # Unlike libyaml, this loader reports positions in characters.
-        root: yaml.Node | None = yaml.compose(text, yaml.SafeLoader)
+        # Unlike libyaml, this loader reports positions in characters. It also rejects the tabs
+        # that Ansible accepts in JSON and after a value.
+        root: yaml.Node | None = yaml.compose(text.replace("\t", " "), yaml.SafeLoader)
     except yaml.YAMLError:
         return None
     return root
