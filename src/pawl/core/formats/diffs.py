@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import difflib
 import json
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -20,8 +21,23 @@ _DERIVED_ANNOTATIONS = (
     "deprecated.daemonset.template.generation",
     "kubeadm.kubernetes.io/component-config.hash",
 )
+_HIDDEN_CHANGE = ("~ a secret or a line ending",)
 _ITEM_KEYS = ("mountPath", "name")
 """The fields that identify an item of a list. One volume can be mounted at several paths."""
+_WORDS = "(?i:pass|secret|token|key|credential|auth)"
+MAY_BE_SECRET = re.compile(_WORDS)
+"""Matches the name of a setting that may be a secret. It is broader than `redact`, because a diff
+prints the operator's own configuration, and the name of a field is enough to review it."""
+MIN_SECRET_LENGTH = 6
+"""Shorter values are switches or syntax, such as "false" or "---"."""
+_BLOCK = rf"(?:[|>][-+]?|{re.escape(REDACTED)})"
+"""The start of a YAML block, which `redact` may have mistaken for the value."""
+_SECRETS_IN_TEXT = (
+    # The first group of each pattern is kept: a YAML block, a name/value pair, and a single line.
+    re.compile(rf"(?m)^((?P<indent> *+)(?>.*?{_WORDS}).*: *){_BLOCK}(?:\n+(?P=indent) +.*)+"),
+    re.compile(rf"(\bname: (?>\S*?{_WORDS}).*+\n *value: ).+"),
+    re.compile(rf"""({_WORDS}[\w.-]{{0,40}}+["']?[ \t:=>]++).{{{MIN_SECRET_LENGTH},}}"""),
+)
 
 
 def comparable(found: Json) -> Json:
@@ -52,7 +68,27 @@ def object_diff(old: Json | None, new: Json | None) -> tuple[str, ...]:
     before, after = (comparable(found) if found else {} for found in (old, new))
     if "Secret" in (before.get("kind"), after.get("kind")):
         return (f"~ {REDACTED}",) if before != after else ()
-    return tuple(_lines("", before, after, redact_document(before), redact_document(after)))
+    shown = (_without_sensitive_values(redact_document(side)) for side in (before, after))
+    return tuple(_lines("", before, after, *shown))
+
+
+def _without_sensitive_values(node: Any, name: str = "", *, is_data: bool = False) -> Any:
+    """Hide the variables, ConfigMap entries and settings in texts that `MAY_BE_SECRET`."""
+    if isinstance(node, list):
+        return [_without_sensitive_values(item) for item in node]
+    if isinstance(node, dict):
+        # Elsewhere, such a word is part of Kubernetes' own fields, as in `secretName`.
+        names = {key: key for key in node} if is_data else {"value": node.get("name")}
+        return {
+            key: _without_sensitive_values(child, str(names.get(key)), is_data=key == "data")
+            for key, child in node.items()
+        }
+    if isinstance(node, str) and len(node) >= MIN_SECRET_LENGTH:
+        if MAY_BE_SECRET.search(name):
+            return REDACTED
+        for pattern in _SECRETS_IN_TEXT if "\n" in node else ():
+            node = pattern.sub(rf"\1{REDACTED}", node)
+    return node
 
 
 def text_diff(old: str, new: str) -> tuple[str, ...]:
@@ -63,7 +99,7 @@ def text_diff(old: str, new: str) -> tuple[str, ...]:
     # A secret can span lines, so the texts are redacted before they are split.
     lines = difflib.unified_diff(redact(old).splitlines(), redact(new).splitlines(), n=0)
     changed = [f"{line[0]} {line[1:]}" for line in list(lines)[2:] if not line.startswith("@@")]
-    return tuple(changed) or ("~ a secret or a line ending",)
+    return tuple(changed) or _HIDDEN_CHANGE
 
 
 def _lines(path: str, old: Any, new: Any, old_shown: Any, new_shown: Any) -> Iterator[str]:
@@ -79,7 +115,7 @@ def _lines(path: str, old: Any, new: Any, old_shown: Any, new_shown: Any) -> Ite
         yield from lines or [f"~ {path}: the order changes"]
     elif isinstance(old, str) and isinstance(new, str) and "\n" in old_shown + new_shown:
         yield f"~ {path}"
-        yield from (f"    {line}" for line in text_diff(old, new))
+        yield from (f"    {line}" for line in text_diff(old_shown, new_shown) or _HIDDEN_CHANGE)
     else:
         for sign, value in (("-", old_shown), ("+", new_shown)):
             if value is not None:

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import textwrap
 from typing import Any
 
+import pytest
+
+from pawl.core.adapters.charts.helm_cli import without_secrets
 from pawl.core.formats.diffs import object_diff, text_diff
 
 
@@ -43,3 +47,49 @@ def test_changed_secret_is_reported_without_its_value() -> None:
     ]
     assert all(diffs)
     assert "s3cr" not in str(diffs)
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"password": "s3cr3t-ä"},
+        {"basicAuth": "alice:s3cr3t\nbob:s3cr4t\n"},
+        {"config": "token: abc123\npass s3cr3t\n"},
+        {"config": "port 6379\nlicense 0123-s3cr3t-4567\n"},
+    ],
+)
+def test_helm_value_stays_out_of_a_diff_however_a_chart_indents_it(values: dict[str, str]) -> None:
+    (text,) = values.values()
+    old, new = ({"data": {"file": textwrap.indent(text, " " * width)}} for width in (0, 2))
+    for diff in (object_diff(None, new), object_diff(old, new)):
+        assert diff
+        assert "s3cr" not in without_secrets("\n".join(diff), values)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "- name: DB_PASSWORD\n  value: s3cr3t\n",
+        "password: |\n  s3cr3t\n",
+        'auth = "s3cr3t"\n',
+        "requirepass s3cr3t\n",
+        "etcd {\n    credentials root s3cr3t\n}\n",
+        "aws_access_key ID s3cr3t\n",
+        "<password>s3cr3t</password>\n",
+    ],
+)
+def test_secret_in_an_edited_text_is_hidden(text: str) -> None:
+    old, new = ({"data": {"file": content}} for content in (f"{text}ttl 30\n", "ttl 60\n"))
+    diff = object_diff(old, new)
+    assert "    - ttl 30" in diff
+    assert "s3cr" not in str((diff, object_diff(old, None)))
+
+
+def test_variable_or_entry_that_may_be_a_key_is_hidden_but_a_reference_is_not() -> None:
+    env = [
+        {"name": "SIGNING_KEY", "value": "s3cr3t"},
+        {"name": "AUTH", "valueFrom": {"secretKeyRef": {"name": "accounts", "key": "operator"}}},
+    ]
+    diff = str(object_diff(pod(env=env) | {"data": {"ipsec-key": "s3cr3t"}}, pod(env=[])))
+    assert "s3cr" not in diff
+    assert all(name in diff for name in ("SIGNING_KEY", "ipsec-key", "accounts", "operator"))

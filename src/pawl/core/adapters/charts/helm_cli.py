@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import json
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -18,6 +19,7 @@ from pawl.core.adapters.files import write_atomic
 from pawl.core.adapters.kube import helm
 from pawl.core.adapters.kube.helm_manifests import objects
 from pawl.core.formats import crds
+from pawl.core.formats.diffs import MAY_BE_SECRET, MIN_SECRET_LENGTH
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.redaction import REDACTED, redact
@@ -28,7 +30,6 @@ from pawl.core.verify.analysis.pack import CommandResult
 MAX_REASON_LENGTH = 600
 MIN_TOKEN_LENGTH = 16
 """A value of this length may be a credential, whatever its name."""
-_SECRET_KEY = re.compile(r"pass|secret|token|key|credential|auth", re.IGNORECASE)
 _CRD_FILE = re.compile(r"[^/]+/(charts/[^/]+/)*crds/")
 
 
@@ -109,7 +110,7 @@ def error_reason(output: str, values: object) -> str:
 
 def without_secrets(text: str, values: object) -> str:
     """Return a text without those of a release's values that may be secrets."""
-    for secret in sorted(_secrets(values), key=len, reverse=True):
+    for secret in sorted(dict.fromkeys(_secrets(values)), key=len, reverse=True):
         if secret in text:
             text = re.sub(rf"(?<![^\W_]){re.escape(secret)}(?![^\W_])", REDACTED, text)
     return text
@@ -119,14 +120,19 @@ def _secrets(node: object, *, is_secret: bool = False) -> Iterator[str]:
     if isinstance(node, dict):
         for key, value in node.items():
             name = str(node.get("name")) if key == "value" else key  # an environment variable
-            yield from _secrets(value, is_secret=is_secret or bool(_SECRET_KEY.search(name)))
+            yield from _secrets(value, is_secret=is_secret or bool(MAY_BE_SECRET.search(name)))
     elif isinstance(node, list):
         for item in node:
             yield from _secrets(item, is_secret=is_secret)
     elif isinstance(node, str) and node and (is_secret or len(node) >= MIN_TOKEN_LENGTH):
         yield node
         yield msgspec.json.encode(node).decode()[1:-1]  # Helm often quotes a value.
+        yield json.dumps(node)[1:-1]  # A diff also escapes the characters outside ASCII.
         yield base64.b64encode(node.encode()).decode()  # the form in a Secret
+        # A chart indents the lines of a text, and a diff shows only some of them.
+        for line in map(str.strip, node.splitlines() if "\n" in node else ()):
+            if len(line) >= MIN_SECRET_LENGTH:
+                yield from _secrets(line, is_secret=is_secret or bool(MAY_BE_SECRET.search(line)))
 
 
 def _archive_in(directory: Path) -> Path:
