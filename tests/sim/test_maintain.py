@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from pawl.app.planning.goal import Goal
 from pawl.app.planning.plan import plan
 from pawl.app.run import run
+from pawl.core.drain.planning.forecast import nodes_to_drain
 from pawl.core.engine.effects import Effect
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import Waiting
@@ -137,6 +138,15 @@ async def test_if_required_drains_only_the_hosts_with_a_pending_reboot() -> None
     cluster.world.hosts["worker-2"].awaits_reboot = True
     assert (await run_plan(cluster, build_plan(cluster, target))).outcome == "done"
     assert targets(cluster, "cordon") == targets(cluster, "reboot") == ["worker-2"]
+
+
+@pytest.mark.parametrize("pools", [(), ("default",), ("control-plane",), ("gpu",)])
+@virtual
+async def test_predicted_drains_of_a_hook_are_those_of_the_plan(pools: tuple[str, ...]) -> None:
+    cluster = cluster_with(hook("update", "after_drain", on_demand=True, pools=pools), kubeadm=True)
+    planned = await plan(cluster.session(), Goal(hooks=("update",)))
+    predicted = nodes_to_drain(cluster.state(), planned.target, cluster.config.hooks)
+    assert set(predicted) == {step.action.node for step in planned.steps} - {""}
 
 
 @virtual

@@ -112,12 +112,41 @@ async def test_node_is_drained_again_if_an_operator_uncordons_it_during_a_pause(
     assert history(cluster, "worker-1")[:4] == ["cordon", "cordon", "update", "reboot"]
 
 
+@pytest.mark.parametrize(
+    ("failing", "expected"),
+    [
+        ("before_drain", ["before_uncordon", "after_uncordon"]),
+        ("after_drain", [*DRAIN[:2], *RETURN]),
+        ("before_uncordon", [*DRAIN, "kubelet", *RETURN]),
+    ],
+)
 @virtual
-async def test_abort_uncordons_the_node_and_reports_the_skipped_hooks() -> None:
+async def test_abort_runs_the_pending_uncordon_hooks(failing: str, expected: list[str]) -> None:
+    cluster = cluster_with(*HOOKS)
+    plan = build_plan(cluster, replace(prepare_node_upgrade(cluster), pool="default"))
+    cluster.world.failing_hooks.add(failing)
+    await run_plan(cluster, plan)
+    cluster.world.failing_hooks.clear()
+    request_abort(cluster)
+    result = await run_plan(cluster, plan)
+    assert (result.outcome, cordoned(cluster)) == ("aborted", [])
+    assert (history(cluster, "worker-1"), history(cluster, "worker-2")) == (expected, [])
+    assert "pending" not in result.why
+    variables = cluster.world.hook_variables["after_uncordon worker-1"]
+    is_unchanged = variables["PAWL_TO_VERSION"] == variables["PAWL_FROM_VERSION"]
+    assert is_unchanged == ("kubelet" not in expected)
+
+
+@pytest.mark.parametrize("is_edited", [False, True])
+@virtual
+async def test_failed_or_edited_hook_does_not_block_an_abort(is_edited: bool) -> None:
     cluster = cluster_with(*HOOKS)
     plan = build_plan(cluster, prepare_node_upgrade(cluster))
-    cluster.world.failing_hooks.add("after_drain")
+    cluster.world.failing_hooks.add("before_uncordon")
     await run_plan(cluster, plan)
+    if is_edited:
+        cluster.world.failing_hooks.clear()
+        cluster.config = replace(cluster.config, hooks=(hook("before_uncordon", "after_drain"),))
     request_abort(cluster)
     result = await run_plan(cluster, plan)
     assert (result.outcome, cordoned(cluster)) == ("aborted", [])

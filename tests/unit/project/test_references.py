@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, get_args, get_origin, get_type_hints
@@ -215,3 +216,19 @@ async def test_stale_names_do_not_block_a_rollback(content: str | None) -> None:
     assert "pawl ignores `findings.corrections`" in drill.out
     assert "pawl ignores the invalid waivers" in drill.out
     assert "hooks[0].pools" in drill.out
+
+
+@virtual
+async def test_broken_optional_setting_blocks_the_run_of_an_upgrade_but_not_of_a_rollback() -> None:
+    drill = Drill(workers=1)
+    await drill.upgrade()
+    assert await drill.pawl("plan --reboot always --out upgrade.json") == 0
+    drill.settings["findings"]["corrections"] = "deleted.yaml"
+    assert await drill.pawl("run upgrade.json") == 2
+    assert "findings.corrections" in drill.out
+    assert "pawl ignores" not in drill.out
+    assert await drill.pawl(f"rollback --to {OLD}") == 0
+    (digest,) = re.findall(r"pawl approve (\w+)", drill.out)
+    assert await drill.pawl(f"approve {digest}") == await drill.pawl(f"run {digest}") == 0
+    assert drill.out.count("pawl ignores `findings.corrections`") == 1
+    assert set(drill.versions("kubelet") + drill.versions("kube-apiserver")) == {OLD}

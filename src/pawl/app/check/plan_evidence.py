@@ -238,13 +238,19 @@ class PreflightCollector:
             facts = await self.session.workloads.read()
         except Unreachable as error:
             return DrainForecast(unread=(Unread(source="workloads", why=str(error)),))
-        nodes = nodes_to_drain(state, target)
+        hooks = self.session.config.hooks
+        nodes = nodes_to_drain(state, target, hooks)
         facts = await with_restart_checks(self.session.kube, facts, nodes)
         with suppress(PawlError):  # Planning needs only read access, and the preflight repeats it.
             facts = await with_eviction_denials(self.session.kube, facts, nodes)
         policy = self.session.config.policy
         return forecast_drains(
-            facts, state, target, pace=policy.pace, eviction_timeout=policy.timeouts.eviction
+            facts,
+            state,
+            target,
+            pace=policy.pace,
+            eviction_timeout=policy.timeouts.eviction,
+            hooks=hooks,
         )
 
     async def _scan(

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -33,6 +33,7 @@ from pawl.cli.identity import current_operator
 from pawl.cli.optional_journal import OptionalJournal
 from pawl.cli.options import OUTPUT, SWITCH, ConfigFile, Output, ProgressFormat
 from pawl.cli.tabular import emit, print_table
+from pawl.core.adapters.config.essentials import load_essential_config
 from pawl.core.decision import approvals
 from pawl.core.decision.activity import current_activity
 from pawl.core.decision.cluster_status import orphaned_run_message
@@ -40,7 +41,9 @@ from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import ConfigError, JournalLost, Refused
 from pawl.core.model.run_state import ENDED, RunState, resume_command
+from pawl.core.model.settings.config import Config
 from pawl.core.ports.lock import Locked
+from pawl.output.wrapping import print_error
 
 if TYPE_CHECKING:
     from pawl.app.dry_run import DryRunResult
@@ -51,6 +54,13 @@ WINDOW_POLL_SECONDS = 20.0
 
 runs_app = App(name="runs")
 add_subcommands(runs_app)
+
+
+async def _loader(reference: str, config: Path | None) -> Callable[..., Config] | None:
+    """Return how to load pawl.yaml for a plan or a run. A rollback omits broken settings."""
+    from pawl.app.rollbacks.settings import loader_for
+
+    return await loader_for(reference, config, lambda problem: print_error(f"Warning: {problem}"))
 
 
 async def approve(
@@ -85,7 +95,8 @@ async def approve(
         The reason to record, such as a change ticket number. Required for a run and for
         `failed-rehearsal`.
     """
-    async with wiring.open_session(config, offline=True) as session:
+    load = await _loader(digest, config)
+    async with wiring.open_session(config, offline=True, load=load) as session:
         if not names and digest in session.journal.runs():
             from pawl.app.reporting.report import promotion_blocker
 
@@ -203,8 +214,9 @@ async def run(
 
     if prepare and (dry_run or now):
         raise Refused(["--prepare cannot be combined with --dry-run or --now."])
-    journal = OptionalJournal()
-    async with wiring.open_session(config, fallback=journal if dry_run else None) as session:
+    journal, load = OptionalJournal(), await _loader(plan_or_run, config)
+    fallback = journal if dry_run else None
+    async with wiring.open_session(config, fallback=fallback, load=load) as session:
         if prepare:
             from pawl.app.prepare import prepare as stage
 
@@ -230,7 +242,7 @@ async def run(
     screen, reference = PromptingScreen(output, plan, config), plan_or_run or plan.digest
     try:
         return await screen.prompt_during(
-            lambda: run_in_windows(reference, config, screen, wait=wait, probe=probe)
+            lambda: run_in_windows(reference, config, screen, wait=wait, probe=probe, load=load)
         )
     except Locked as other:
         if not is_resumed:
@@ -247,6 +259,7 @@ async def run_in_windows(
     wait: bool,
     probe: bool,
     poll_seconds: float = WINDOW_POLL_SECONDS,
+    load: Callable[..., Config] | None = None,
 ) -> int:
     """Run a plan or continue a run, and return the exit code.
 
@@ -260,7 +273,7 @@ async def run_in_windows(
     run_id = ""
     while True:
         async with _open_session_with_retry(
-            config, screen, poll_seconds if wait else None
+            config, screen, poll_seconds if wait else None, load
         ) as session:
             reference = run_reference(session.journal, run_id, reference)
             plan, _ = select_run(session.journal, reference, session.clock.now())
@@ -281,7 +294,10 @@ async def run_in_windows(
 
 @asynccontextmanager
 async def _open_session_with_retry(
-    config: Path | None, screen: RunScreen, retry_seconds: float | None
+    config: Path | None,
+    screen: RunScreen,
+    retry_seconds: float | None,
+    load: Callable[..., Config] | None,
 ) -> AsyncIterator[complete.Session]:
     """Open a session, retrying every `retry_seconds` seconds while pawl.yaml or the journal is
     unreadable.
@@ -292,7 +308,7 @@ async def _open_session_with_retry(
     while True:
         async with AsyncExitStack() as stack:
             try:
-                session = await stack.enter_async_context(wiring.open_session(config))
+                session = await stack.enter_async_context(wiring.open_session(config, load=load))
                 session.journal.runs()
             except (ConfigError, JournalLost) as error:
                 if retry_seconds is None:
@@ -346,7 +362,7 @@ async def pause(run: str = "", /, *, reason: str = "", config: ConfigFile = None
     reason
         The reason to record in the journal and the report.
     """
-    async with wiring.open_session(config, offline=True) as session:
+    async with wiring.open_session(config, offline=True, load=load_essential_config) as session:
         run_id = require_unfinished(session.journal, run)
         view = read_run_state(session.journal, run_id)
         operator_commands.pause(session, run_id, why=reason, by=current_operator())
@@ -379,7 +395,7 @@ async def abort(run: str = "", /, *, reason: str = "", config: ConfigFile = None
     from pawl.app import run as run_service
     from pawl.cli.screen import RunScreen, abort_code, stop_on_signals
 
-    async with wiring.open_session(config) as session:
+    async with wiring.open_session(config, load=await _loader(run, config)) as session:
         run_id = require_unfinished(session.journal, run)
         try:
             result = await run_service.abort(

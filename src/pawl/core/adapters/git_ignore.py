@@ -25,6 +25,7 @@ STATE_FILES = (
     "/launched",
     "/launched.log",
     "/add-on.log",
+    "/hook.*.lock",
     "/etcd-restore.json",
     "/simulator.msgpack",
     "/own-plans/",

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import fcntl
 import logging
 import math
 from collections.abc import Mapping
 from os import PathLike
 from pathlib import Path
+from urllib.parse import quote
 
 from pawl.core.adapters.call_log import CHANGE
-from pawl.core.adapters.command_output import save_output
+from pawl.core.adapters.command_output import MAX_NAME_LENGTH, save_output
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.adapters.packs import commands
-from pawl.core.model.errors import Unreachable
+from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.integers import parse_int
 from pawl.core.model.settings.hooks import HookConfig
 
@@ -42,15 +44,44 @@ class LiveHooks:
         if hook.run_on == "host":
             failure, output = await self._run_on_host(hook, host, variables, timeout, epoch)
         else:
-            result = await commands.run(
-                hook.command, self._directory, variables, timeout, kubeconfig=self._kubeconfig
-            )
-            failure = f"failed: {result.error}" if result.error else _failure(result.code)
-            output = result.output
+            failure, output = await self._run_on_workstation(hook, host, variables, timeout)
         summary = f"{hook.name} for {host} {failure or 'succeeded'}"
         location = save_output(self._state, f"hook.{hook.name}.{host}", output)
         logging.getLogger("pawl.hook").log(CHANGE, "%s (%s)", summary, location)
         return failure and f"{failure} ({location})"
+
+    async def _run_on_workstation(
+        self, hook: HookConfig, host: str, variables: Mapping[str, str], timeout: float
+    ) -> tuple[str | None, str]:
+        """Run a hook locally, and return its failure and its output.
+
+        The hook inherits a lock for its host. If pawl is killed, the next pawl process therefore
+        starts no hook for that host until this one has exited.
+        """
+        path = self._state / f"hook.{quote(host, safe='')[:MAX_NAME_LENGTH]}.lock"
+        try:
+            lock = path.open("ab")
+        except OSError as error:
+            raise StepFailed(f"cannot create the lock file {path}: {error.strerror}") from error
+        with lock:
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise Temporary(
+                    f"an earlier hook is still running; `lsof {path}` lists its processes", 1.0
+                ) from None
+            try:
+                result = await commands.run(
+                    hook.command,
+                    self._directory,
+                    variables,
+                    timeout,
+                    kubeconfig=self._kubeconfig,
+                    pass_fds=(lock.fileno(),),
+                )
+            finally:  # A daemon that the hook has started must not keep the lock.
+                fcntl.flock(lock, fcntl.LOCK_UN)
+        return f"failed: {result.error}" if result.error else _failure(result.code), result.output
 
     async def _run_on_host(
         self, hook: HookConfig, host: str, variables: Mapping[str, str], timeout: float, epoch: int

@@ -2,8 +2,23 @@
 
 from __future__ import annotations
 
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
+from pawl.core.model.settings.hooks import HookConfig
+
+
+def pending_hooks(plan: Plan, step: Step, view: RunState) -> list[HookConfig]:
+    """Return the uncordon hooks that have not succeeded, if the step has begun."""
+    action, history = step.action, view.step(step.id)
+    if not history.attempts or (history.done and not view.skips(action)):
+        return []
+    return [
+        hook
+        for hook in plan.hooks
+        if hook.when in ("before_uncordon", "after_uncordon")
+        and hook.name in action.maintenance.hooks
+        and hook.milestone not in history.milestones
+    ]
 
 
 def pending_hook_notes(plan: Plan, view: RunState, *, has_ended: bool) -> list[str]:
@@ -15,18 +30,10 @@ def pending_hook_notes(plan: Plan, view: RunState, *, has_ended: bool) -> list[s
     Args:
         has_ended: Whether the run is complete or aborted, so that it will never run them.
     """
-    uncordon_hooks = [h for h in plan.hooks if h.when in ("before_uncordon", "after_uncordon")]
     locations: dict[str, list[str]] = {}
-    for step in plan.steps if uncordon_hooks else ():
-        action, history = step.action, view.step(step.id)
-        if not history.attempts or (history.done and not view.skips(action)):
-            continue
-        if names := ", ".join(
-            hook.name
-            for hook in uncordon_hooks
-            if hook.name in action.maintenance.hooks and hook.milestone not in history.milestones
-        ):
-            locations.setdefault(names, []).append(action.location)
+    for step in plan.steps if plan.hooks else ():
+        if names := ", ".join(hook.name for hook in pending_hooks(plan, step, view)):
+            locations.setdefault(names, []).append(step.action.location)
     remedy = "Run them manually." if has_ended else "They run when the run resumes."
     return [
         f"These hooks are still pending for {', '.join(nodes)}: {names}. "

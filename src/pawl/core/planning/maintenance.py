@@ -110,7 +110,7 @@ def hooks_for(draft: Draft, host: str, node: Node | None) -> list[HookConfig]:
     """Return the hooks whose `pools` select the host."""
     found = draft.state.host(host)
     pool = found.maintenance_pool if found else "default"
-    return [h for h in draft.config.hooks if pool in h.pools or (node and not h.pools)]
+    return [h for h in draft.config.hooks if h.applies_to(pool, has_node=node is not None)]
 
 
 def components_of(host: str, state: ClusterState) -> tuple[str, ...]:

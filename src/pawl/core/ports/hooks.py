@@ -28,7 +28,7 @@ class Hooks(Protocol):
             None if the command succeeded, and otherwise a phrase such as "exited with status 1".
 
         Raises:
-            Temporary: The command did not start, because an earlier hook still runs on the host.
+            Temporary: The command did not start, because an earlier hook for the host still runs.
             Unreachable: The connection to the host was lost. The command may still be running.
         """
         ...

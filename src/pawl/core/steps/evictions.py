@@ -19,7 +19,12 @@ async def tested_forecast(ctx: Context, facts: Workloads, state: ClusterState) -
     """Dry-run the evictions of the remaining drains, and return the forecast of the drains."""
     facts = await with_eviction_denials(ctx.ports.kube, facts, _pending_nodes(ctx))
     return forecast_drains(
-        facts, state, ctx.plan.target, pace=ctx.plan.pace, eviction_timeout=ctx.timeouts.eviction
+        facts,
+        state,
+        ctx.plan.target,
+        pace=ctx.plan.pace,
+        eviction_timeout=ctx.timeouts.eviction,
+        hooks=ctx.plan.hooks,
     )
 
 

@@ -39,6 +39,7 @@ from pawl.core.steps import (
     component,
     cordons,
     etcd_health,
+    hooks,
     node_checks,
     nodes,
     startup_failure,
@@ -205,7 +206,8 @@ async def _revert_kubelet_package(ctx: Context, step: Step) -> list[str]:
 
 
 async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str]) -> str:
-    """Uncordon nodes, remove taints and return drained API servers to the load balancer.
+    """Uncordon nodes between their hooks, remove taints and return drained API servers to the load
+    balancer.
 
     A step that was interrupted halfway is completed first. A failed step is reverted instead,
     because it would probably fail again.
@@ -247,6 +249,7 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
     except StepFailed as error:
         first_error = first_error or error
     state = await _observe_completely(ctx)
+    notes += await hooks.run_during_abort(ctx, "before_uncordon", unsafe_nodes)
     for node in (n for n in state.nodes if n.name not in unsafe_nodes):
         if node.cordoned_by == ctx.owner or markers.has_deletion_taint(node):
             await cordons.uncordon(ctx, node.name)
@@ -265,6 +268,7 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
                 notes.append(f"API server {host} is still out of service: {error}")
         elif host in _api_server_hosts(plan):
             notes.append(f"API server {host} stays drained, because this run did not drain it.")
+    notes += await hooks.run_during_abort(ctx, "after_uncordon", unsafe_nodes)
     if first_error is not None:
         raise first_error
     for found in (h for h in state.hosts if h.reachable):

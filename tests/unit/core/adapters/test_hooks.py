@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import fcntl
 import os
+import signal
+import subprocess
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 from tempfile import TemporaryFile
@@ -107,6 +110,38 @@ def test_host_hook_does_not_start_while_an_earlier_hook_is_running(tmp_path: Pat
         fcntl.flock(lock, fcntl.LOCK_EX)
         with pytest.raises(Temporary):
             run_hook(tmp_path, "host", "true")
+
+
+KILLED_PAWL = """
+import sys, anyio, pathlib
+from pawl.core.adapters.hooks import LiveHooks
+from pawl.core.model.settings.hooks import HookConfig
+here = pathlib.Path.cwd()
+hook = HookConfig(name="a", when="after_drain", run_on="workstation", command=tuple(sys.argv[1:]))
+anyio.run(LiveHooks(None, directory=here, kubeconfig=here, state=here).run, hook, "w-1", {}, 60, 1)
+"""
+
+
+def test_workstation_hook_waits_for_the_hook_of_a_killed_process(tmp_path: Path) -> None:
+    script = "echo $$ >pid; kill -9 $PPID; exec sleep 600"
+    command = [sys.executable, "-c", KILLED_PAWL, "sh", "-c", script]
+    assert subprocess.run(command, cwd=tmp_path, check=False).returncode == -signal.SIGKILL
+    try:
+        with pytest.raises(Temporary, match="an earlier hook is still running"):
+            run_hook(tmp_path, "workstation", "true")
+    finally:
+        os.kill(int((tmp_path / "pid").read_text()), signal.SIGKILL)
+    with (tmp_path / "hook.w-1.lock").open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # Wait until the hook has exited.
+    assert run_hook(tmp_path, "workstation", "true") is None
+
+
+def test_daemon_of_a_workstation_hook_does_not_block_the_next_hook(tmp_path: Path) -> None:
+    assert run_hook(tmp_path, "workstation", "sleep 600 >/dev/null 2>&1 & echo $! >pid") is None
+    try:
+        assert run_hook(tmp_path, "workstation", "true") is None
+    finally:
+        os.kill(int((tmp_path / "pid").read_text()), signal.SIGKILL)
 
 
 @pytest.mark.parametrize(

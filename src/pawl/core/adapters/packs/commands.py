@@ -35,11 +35,13 @@ async def run(
     *,
     kubeconfig: os.PathLike[str] | str = NO_CLUSTER,
     max_bytes: int = MAX_OUTPUT_BYTES,
+    pass_fds: Sequence[int] = (),
 ) -> CommandResult:
     """Run a command and return its exit code and output.
 
     After `timeout` seconds, the whole process group is terminated. A timeout or a failure to start
-    is reported in the result instead of being raised.
+    is reported in the result instead of being raised. The command inherits the descriptors in
+    `pass_fds`.
     """
     if isinstance(kubeconfig, ChildKubeconfig):
         kubeconfig = await kubeconfig.for_reachable_server()
@@ -56,7 +58,7 @@ async def run(
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             start_new_session=True,
-            pass_fds=inherited_descriptors(),
+            pass_fds=(*inherited_descriptors(), *pass_fds),
         )
     except OSError as error:
         log_exit(command[:1], None, started)

@@ -47,6 +47,7 @@ from pawl.core.model.facts.markers import CORDON, is_cordoned_by_pawl
 from pawl.core.model.findings import Code, Severity, Subject, Trait
 from pawl.core.model.kube.facts import ZONE, Workloads
 from pawl.core.model.planned_change import PlannedChange
+from pawl.core.model.settings.hooks import HookConfig
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.model.version_table import UNHEALTHY_EVICTION_SINCE, WIDE_NODE_SKEW_SINCE
@@ -113,9 +114,14 @@ def has_load_balancers(facts: Workloads) -> bool:
     return "LoadBalancer" in types or uses_node_ports
 
 
-def nodes_to_drain(state: ClusterState, target: Target) -> tuple[str, ...]:
-    """Return the nodes that are upgraded, are replaced or need requested maintenance."""
-    in_place = (*nodes_to_upgrade(state, target), *_maintained(state, target))
+def nodes_to_drain(
+    state: ClusterState, target: Target, hooks: Sequence[HookConfig] = ()
+) -> tuple[str, ...]:
+    """Return the nodes that are upgraded, are replaced or need requested maintenance.
+
+    `hooks` must define the target's hooks, which can be limited to some pools.
+    """
+    in_place = (*nodes_to_upgrade(state, target), *_maintained(state, target, hooks))
     grouped = {n.name for n in state.nodes if machines.is_in_group(state, n)}
     return (*(n for n in dict.fromkeys(in_place) if n not in grouped), *_replaced(state, target))
 
@@ -136,11 +142,13 @@ def _replaced(state: ClusterState, target: Target) -> dict[str, bool]:
     return found
 
 
-def _maintained(state: ClusterState, target: Target) -> Iterator[str]:
+def _maintained(state: ClusterState, target: Target, hooks: Sequence[HookConfig]) -> Iterator[str]:
     for node in state.nodes if target.maintains_nodes else ():
         host = state.host(node.host or node.name)
         changes_runtime = target.containerd and node.containerd not in ("", target.containerd)
-        is_due = target.hooks or changes_runtime or (host is not None and target.reboots(host))
+        pool = host.maintenance_pool if host else "default"
+        has_hook = any(hook.name in target.hooks and hook.applies_to(pool) for hook in hooks)
+        is_due = has_hook or changes_runtime or (host is not None and target.reboots(host))
         if is_due and target.selects_node(node, state):
             yield node.name
 
@@ -165,15 +173,16 @@ def forecast_drains(
     *,
     pace: Pace | None = None,
     eviction_timeout: float,
+    hooks: Sequence[HookConfig] = (),
 ) -> DrainForecast:
     """Predict the obstacles and durations of draining the nodes that the upgrade changes.
 
     `eviction_timeout` is the number of seconds that a drain waits for one pod
-    (policy.timeouts.eviction).
+    (policy.timeouts.eviction). See `nodes_to_drain` for `hooks`.
     """
     if facts.gaps:
         return DrainForecast(unread=facts.gaps)
-    scenarios = list(_scenarios(facts, state, target))
+    scenarios = list(_scenarios(facts, state, target, hooks))
     first, *others = (
         _forecast(
             facts,
@@ -429,10 +438,12 @@ def unplanned_changes(
     return tuple(x for x in forecast.temporary_changes if x not in planned)
 
 
-def _scenarios(facts: Workloads, state: ClusterState, target: Target) -> Iterator[Scenario]:
+def _scenarios(
+    facts: Workloads, state: ClusterState, target: Target, hooks: Sequence[HookConfig]
+) -> Iterator[Scenario]:
     """Yield the scenario for the nodes that are drained without a successor, and then the one for
     the other nodes. At least one is yielded."""
-    only = {n.name for n in facts.nodes}.intersection(nodes_to_drain(state, target))
+    only = {n.name for n in facts.nodes}.intersection(nodes_to_drain(state, target, hooks))
     replaced = _replaced(state, target)
     surged = {name for name in only if replaced.get(name)}
     if (rest := only - surged) or not surged:

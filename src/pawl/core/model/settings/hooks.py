@@ -40,6 +40,10 @@ class HookConfig(Section, frozen=True, kw_only=True):
     """Whether the hook runs only if you request it with `--hook NAME`, and then once per node. Use
     this for operating system updates."""
 
+    def applies_to(self, pool: str, *, has_node: bool = True) -> bool:
+        """Return whether the hook runs for a host in `pool`."""
+        return pool in self.pools or (has_node and not self.pools)
+
     @property
     def milestone(self) -> str:
         """Return the name under which a step records that this hook has succeeded."""

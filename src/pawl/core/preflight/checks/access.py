@@ -14,7 +14,7 @@ from pawl.core.preflight.checks.facts import Exempt, Facts, check
 def _changed_in_place(facts: Facts) -> Iterator[tuple[Host, str, bool]]:
     """Yield the host, name and health of each component to change outside machine groups."""
     state, target = facts.state, facts.target
-    drained = set(nodes_to_drain(state, target))
+    drained = set(nodes_to_drain(state, target, facts.config.hooks))
     found = [(n.host, "kubelet", n.ready) for n in state.nodes if n.name in drained]
     if facts.touches_etcd:
         found += [(m.host, "etcd", m.healthy) for m in state.members if m.version != target.etcd]

@@ -43,7 +43,10 @@ def stored_state(facts: Facts) -> Iterator[Finding]:
     hosts = [h for h in state.hosts if not h.group and (h.boot_problems or h.awaits_reboot is None)]
     if not hosts:
         return
-    drained, upgraded = set(nodes_to_drain(state, target)), set(nodes_to_upgrade(state, target))
+    drained, upgraded = (
+        set(nodes_to_drain(state, target, facts.config.hooks)),
+        set(nodes_to_upgrade(state, target)),
+    )
     for host in hosts:
         policy = _reboot_policy(facts, host, drained) if facts.kind == "upgrade" else "never"
         reboots = policy == "always" or (policy == "if-required" and bool(host.awaits_reboot))

@@ -82,7 +82,10 @@ def versions(facts: Facts) -> Iterator[Finding]:
 def spare_capacity(facts: Facts) -> Iterator[Finding]:
     """Report a cluster that has no second schedulable node to receive the pods of a drained
     node."""
-    nodes, planned = facts.state.nodes, nodes_to_drain(facts.state, facts.target)
+    nodes, planned = (
+        facts.state.nodes,
+        nodes_to_drain(facts.state, facts.target, facts.config.hooks),
+    )
     groups = (machines.group_of(facts.state, n.host) for n in map(facts.state.node, planned) if n)
     if all(g and g.surges for g in groups):
         return
@@ -116,7 +119,9 @@ def known_hosts(facts: Facts) -> Iterator[Finding]:
 
     The check applies only at plan time, because a run ignores nodes that joined after planning.
     """
-    for name in nodes_to_drain(facts.state, facts.target) if facts.evidence else ():
+    for name in (
+        nodes_to_drain(facts.state, facts.target, facts.config.hooks) if facts.evidence else ()
+    ):
         node = facts.state.node(name)
         if facts.state.host((node.host if node else "") or name) is None:
             yield finding(

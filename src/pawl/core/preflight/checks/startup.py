@@ -46,7 +46,7 @@ def _restart_test(facts: Facts) -> Callable[[Host, str], bool]:
 
     It is always true for control plane components, which restart when etcd or the API server does.
     """
-    names = set(nodes_to_drain(facts.state, facts.target))
+    names = set(nodes_to_drain(facts.state, facts.target, facts.config.hooks))
     upgraded = {node.host or node.name for node in facts.state.nodes if node.name in names}
 
     def restarts(host: Host, component: str) -> bool:
