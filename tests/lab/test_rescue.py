@@ -129,7 +129,7 @@ def test_one_api_server_crashes_and_a_worker_is_off(reused_lab: LabMaker, tmp_pa
         with without_user_impact(cluster):
             print(output := pawl(*roll_back, ok=(1,)))  # A skipped node is not a success.
     assert kubelets(cluster) == dict.fromkeys(kubelets(cluster), old) | {"worker-3": new}
-    assert "kubectl cordon worker-3" in output
+    assert "The rollback cordons it" in " ".join(output.split())
     cluster.lab.power_on("worker-3")
     wait_until_healthy(cluster.lab)
     print(pawl(*roll_back))

@@ -6,6 +6,7 @@ from contextlib import suppress
 
 import pytest
 
+from pawl.app.rollback_selection import find_rollback
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.etcd_settings import EtcdSettings, Setting
@@ -100,3 +101,14 @@ async def test_interrupted_downgrade_of_a_group_is_rolled_back(old: str, new: st
     assert versions(cluster)["etcd"] == {new}
     assert not any(m.downgrade_target for m in cluster.state().members)
     assert_settled(cluster)
+
+
+@virtual
+async def test_downgrade_to_3_4_is_refused_until_the_users_are_deleted() -> None:
+    cluster = SimCluster(etcd_version=OLD, policy=POLICY)
+    cluster.world.etcd.users = ("root",)
+    await complete(cluster, build_plan(cluster, Target(etcd=NEW)))
+    with pytest.raises(Refused, match=r"users root.*etcdctl user delete"):
+        await find_rollback(cluster.session())
+    cluster.world.etcd.users = ()
+    assert (await find_rollback(cluster.session())).plan is not None

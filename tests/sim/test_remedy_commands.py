@@ -222,8 +222,7 @@ async def lost_worker() -> State:
 
 
 def restore_worker(d: Drill) -> None:
-    assert "`kubectl cordon worker-3`" in " ".join(d.out.split())
-    d.world.nodes["worker-3"].unschedulable = True
+    assert d.world.nodes["worker-3"].unschedulable
     d.world.boot("worker-3")
 
 

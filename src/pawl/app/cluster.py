@@ -15,6 +15,7 @@ from pawl.app.check.plan_evidence import PreflightCluster
 from pawl.check.ports.scan import ObjectSource
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Finding
+from pawl.core.model.plan import Plan
 from pawl.core.ports.journal import OwnPlans
 from pawl.core.ports.lock import LocalLock
 from pawl.core.verify.checks.pack_runner import PackRunner
@@ -33,8 +34,8 @@ class Cluster(PreflightCluster, Protocol):
         """Return a reader of the objects that the API server on `host` serves."""
         ...
 
-    def unmatched_names(self, state: ClusterState) -> tuple[Finding, ...]:
-        """Return a warning for each configured file, program or name that this machine lacks."""
+    async def unmatched_names(self, state: ClusterState, plan: Plan) -> tuple[Finding, ...]:
+        """Return a warning for each configured file, program or name that matches nothing."""
         ...
 
     def sandbox_blocker(self) -> str | None:

@@ -118,7 +118,7 @@ class CompatibleCluster:
         found = await check_objects(self.object_source(state, host), ObjectCheck(downgrade))
         return found, (rehearse and self.sandbox_blocker()) or ""
 
-    def unmatched_names(self, state: ClusterState) -> tuple[Finding, ...]:
+    async def unmatched_names(self, state: ClusterState, plan: Plan) -> tuple[Finding, ...]:
         return ()  # The simulator runs no commands and reads no files.
 
     def sandbox_blocker(self) -> str | None:

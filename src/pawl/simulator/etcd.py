@@ -44,6 +44,7 @@ class SimEtcd:
     term: int = 2
     leader_changes: int = 0
     alarms: tuple[str, ...] = ()
+    users: tuple[str, ...] = ()
     corrupt: set[str] = field(default_factory=set)
     foreign: set[str] = field(default_factory=set)
     """The members at whose address another etcd cluster responds."""

@@ -152,6 +152,10 @@ class SimHosts(SimPort):
         crash = f"{unit.last_error}\n"
         return f"starting {component} {unit.version}\n{crash if unit.restarts else ''}"
 
+    async def has_program(self, host: str, name: str) -> bool:
+        await self.reach(host)
+        return True  # The simulator runs no commands.
+
     async def file_identity(self, host: str, path: str) -> str:
         _, found = await self.reach(host)
         return found.data_identity if found.disk_has_data else ""

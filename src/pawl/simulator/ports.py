@@ -126,6 +126,9 @@ class SimEtcdPort(SimPort):
             if not of or h in of
         )
 
+    async def users(self) -> tuple[str, ...]:
+        return (await self._process.spend(API)).etcd.users
+
     async def downgrade(self, verb: str, minor: str = "") -> str:
         world = await self._process.spend(API)
         etcd = world.etcd

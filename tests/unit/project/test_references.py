@@ -59,9 +59,10 @@ AUDIT: dict[type, dict[str, str]] = {
             web_ui.user_header web_ui.groups_header web_ui.view web_ui.approve web_ui.operate
             web_ui.scrapers""",
         "It is only a fallback, or a part of a printed command.": "etcd.data_dir gitops.branch",
+        "`metrics_findings` covers it.": "metrics.labels metrics.silenced_alerts",
         "Only another system has the names. A run reports its failures, and `pawl verify` too.": """
-            metrics.url metrics.user metrics.tenant metrics.labels metrics.placement
-            metrics.checks.query metrics.alertmanager metrics.silenced_alerts notifiers.to
+            metrics.url metrics.user metrics.tenant metrics.placement
+            metrics.checks.query metrics.alertmanager notifiers.to
             probes.services.urls probes.services.path""",
     },
     Pack: {
@@ -72,7 +73,7 @@ AUDIT: dict[type, dict[str, str]] = {
     },
     Ownership: {
         "Clusters share the file, and `default` gets the findings that no rule matches.": """
-            rules.owner rules.namespace rules.kind rules.name""",
+            rules.owner rules.name""",
         "The rule for `owners` covers it.": "owners.notifier",
         "Only the mail server has the names, and a rejection fails the scan.": """
             owners.to default.to""",
@@ -145,7 +146,14 @@ def with_stale_names(drill: Drill) -> list[str]:
     ]
     for name, content in {
         "pack.yaml": {"pack": "shop", "checks": checks},
-        "owners.yaml": {"owners": {"web": [{"notifier": "caht"}]}, "default": [{"notifier": "x"}]},
+        "owners.yaml": {
+            "owners": {"web": [{"notifier": "caht"}]},
+            "default": [{"notifier": "x"}],
+            "rules": [
+                {"owner": "web", "kind": "deployment", "namespace": "shop, cart"},
+                {"owner": "web", "kind": "*Set", "namespace": "shop-*"},
+            ],
+        },
         "rules.yaml": {"groups": [{"name": "shop", "rules": [{"alert": "Down", "expr": "up"}]}]},
     }.items():
         (drill.workstation() / name).write_text(json.dumps(content))
@@ -154,7 +162,8 @@ def with_stale_names(drill: Drill) -> list[str]:
         "notifiers[0].url_file", "notifiers[0].ca", "notifiers[1].url_env",
         "metrics.expected_alerts", "policy.limits.pools.stroage", "pack.yaml checks[0].run",
         "pack.yaml checks[1].chaos", "pack.yaml checks[1].machine", "owners.yaml owners.web",
-        "owners.yaml default[0].notifier",
+        "owners.yaml default[0].notifier", "owners.yaml rules[0].kind",
+        "owners.yaml rules[0].namespace",
     ]  # fmt: skip
 
 
@@ -224,7 +233,7 @@ async def test_broken_optional_setting_blocks_the_run_of_an_upgrade_but_not_of_a
     await drill.upgrade()
     assert await drill.pawl("plan --reboot always --out upgrade.json") == 0
     drill.settings["findings"]["corrections"] = "deleted.yaml"
-    assert await drill.pawl("run upgrade.json") == 2
+    assert await drill.pawl("run upgrade.json") == 4
     assert "findings.corrections" in drill.out
     assert "pawl ignores" not in drill.out
     assert await drill.pawl(f"rollback --to {OLD}") == 0

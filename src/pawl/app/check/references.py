@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
@@ -77,8 +78,22 @@ def ownership_rules(config: Config) -> dict[str, Rule]:
     def contacts(owner: str, file: Any) -> str | None:
         return next(filter(None, (notifier(c.notifier, c) for c in file.owners[owner])), None)
 
+    # Clusters share the file, so a pattern is reported only if no cluster could have a match.
+    rules: dict[str, Rule] = {"rules.kind": _kind_pattern, "rules.namespace": _namespace_pattern}
     # Without any notifier, this cluster uses the file only to name owners.
-    return {"default.notifier": notifier, "owners": contacts} if names else {}
+    return rules | {"default.notifier": notifier, "owners": contacts} if names else rules
+
+
+def _kind_pattern(pattern: str, _: object) -> str | None:
+    if pattern[0].islower():
+        return f"`{pattern}` matches no kind, because kinds are capitalized, as in `Deployment`."
+    return None
+
+
+def _namespace_pattern(pattern: str, _: object) -> str | None:
+    if "[" not in pattern and not re.fullmatch(r"[a-z0-9*?-]+", pattern):
+        return f"`{pattern}` matches no namespace. Use one lowercase name, with `*` as a wildcard."
+    return None
 
 
 def _existing_path(name: str, _: object) -> str | None:

@@ -15,7 +15,6 @@ from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.journal import Journal
-from pawl.core.ports.metrics import Metrics
 from pawl.core.verify.analysis import replay
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.checks import MetricCheck, effective_checks
@@ -39,7 +38,7 @@ class MetricsWiring:
         self._journal, self._clock, self._stack = journal, clock, stack
 
     @cached_property
-    def metrics(self) -> Metrics | None:
+    def metrics(self) -> PrometheusMetrics | None:
         """Return a client for the metrics server, or None if pawl.yaml has no `metrics` section."""
         config = self._config
         if config is None:

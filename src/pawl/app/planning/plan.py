@@ -22,6 +22,7 @@ from pawl.app.check.release_data import release_data_for
 from pawl.app.cluster import Cluster
 from pawl.app.planning import own_plans
 from pawl.app.planning.earlier_attempts import earlier_attempts
+from pawl.app.planning.etcd_users import require_no_etcd_users
 from pawl.app.planning.goal import Goal, resolve_target
 from pawl.app.planning.helm_charts import with_charts
 from pawl.app.planning.object_changes import with_object_changes
@@ -158,13 +159,14 @@ async def _plan_upgrade(
         templates=cluster.templates,
     )
     upgrade = await with_object_changes(cluster, await compute_plan(goal, inputs, lookups), state)
+    await require_no_etcd_users(cluster, upgrade, state)
     gaps = [await gap(upgrade, cluster, state) for gap in (_test_restore_gap, _network_check_gap)]
     return replace(
         upgrade,
         findings=(
             *upgrade.findings,
             *fault_findings(cluster),
-            *cluster.unmatched_names(state),
+            *await cluster.unmatched_names(state, upgrade),
             *await earlier_attempts(cluster, upgrade),
         ),
         skipped_checks=(*upgrade.skipped_checks, *filter(None, gaps)),

@@ -8,6 +8,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from pawl.app.cluster import Cluster
+from pawl.app.planning.etcd_users import require_no_etcd_users
 from pawl.app.planning.inventory_changes import with_inventory_changes
 from pawl.app.planning.late_findings import with_findings
 from pawl.app.planning.object_changes import with_object_changes
@@ -96,12 +97,14 @@ async def plan_for_target(
             raise Refused([f"{Code.NO_ROLLBACK} {blocker}"])
         _require_readable(state, target)
         plan = make()
+        if plan and restored is None:
+            await require_no_etcd_users(cluster, plan, state)
         if plan and any(step.action.node or step.action.changed_add_ons for step in plan.steps):
             plan = make(moves=await _forecast_drains(cluster, plan, state))
     if plan is None:
         return None
     plan = replace(
-        plan, findings=(*plan.findings, *waived, *manual_repair.skipped_workers(excluded, target))
+        plan, findings=(*plan.findings, *waived, *manual_repair.skipped_workers(excluded, plan))
     )
     plan = await with_forced_restarts(cluster, plan, state)
     plan = await with_rendered_charts(cluster, plan, state)

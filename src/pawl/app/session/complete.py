@@ -118,10 +118,16 @@ class Session(ApiSession):
 
         return await check_again(self, plan, state, rehearse=rehearse)
 
-    def unmatched_names(self, state: ClusterState) -> tuple[Finding, ...]:
+    async def unmatched_names(self, state: ClusterState, plan: Plan) -> tuple[Finding, ...]:
         from pawl.app.check.references import local_findings
+        from pawl.app.check.remote_references import host_findings, metrics_findings
 
-        return tuple(dict.fromkeys(local_findings(self.config, self.path, state.hosts)))
+        found = list(local_findings(self.config, self.path, state.hosts))
+        if plan.hooks:
+            found += await host_findings(self.config, plan, state, self.hosts)
+        if self.config.metrics and (server := self.measuring.metrics):
+            found += await metrics_findings(self.config.metrics, server, self.clock.now())
+        return tuple(dict.fromkeys(found))
 
     def sandbox_blocker(self) -> str | None:
         from pawl.rehearsal.launcher import sandbox_blocker

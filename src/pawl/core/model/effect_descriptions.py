@@ -52,6 +52,7 @@ DESCRIPTIONS = {
     "cancel-downgrade": "canceling the downgrade of {}",
     "cancel-launch": "canceling the launch of a machine in group {}",
     "cordon": "cordoning {}",
+    "cordon-skipped": "cordoning the skipped node {}",
     "defragment": "defragmenting etcd on {}",
     "delete-network-test": "deleting {}",
     "delete-node": "deleting the Node {}",

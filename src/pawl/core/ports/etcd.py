@@ -118,6 +118,10 @@ class Etcd(Protocol):
         """
         ...
 
+    async def users(self) -> tuple[str, ...]:
+        """Return the names of etcd's users, which remain after `etcdctl auth disable`."""
+        ...
+
     async def downgrade(self, verb: str, minor: str = "") -> str:
         """Send a version downgrade request (`validate`, `enable` or `cancel`) to etcd, and return
         the response.

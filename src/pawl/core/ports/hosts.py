@@ -118,6 +118,10 @@ class Hosts(Protocol):
         """Return the last few hundred lines of a component's log, unredacted; "" if it has none."""
         ...
 
+    async def has_program(self, host: str, name: str) -> bool:
+        """Return whether root can run the program `name`, which is a path or a name in PATH."""
+        ...
+
     async def file_identity(self, host: str, path: str) -> str:
         """Return a file's inode and creation time as "inode.seconds", or "" if it is missing."""
         ...

@@ -16,12 +16,13 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Target
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.settings.policy import LimitConfig
-from pawl.core.model.version import minor_of
+from pawl.core.model.version import Version, minor_of
 from pawl.core.rules import interrupted, skew
 
 WORKERS_PER_SKIP, MAX_SKIPPED = 10, 10
 """By default, one worker in ten may be unavailable, but no more than ten. More failures suggest a
 common cause, and a smaller cluster is unlikely to have the spare capacity for a drain."""
+UNREACHABLE = "is unreachable over SSH"
 
 
 class Worker(Struct, frozen=True, kw_only=True):
@@ -38,6 +39,16 @@ class Worker(Struct, frozen=True, kw_only=True):
     problem: str = ""
     is_dead: bool = False
     versions: tuple[str, ...] = ()
+
+    def is_ahead_of(self, target: Target) -> bool:
+        """Return whether the worker has a version that a rollback to `target` reverts."""
+        versions = map(Version.parse, self.versions)
+        return bool(target.kubernetes) and any(map(target.reverts_node, versions))
+
+    @property
+    def is_down(self) -> bool:
+        """Return whether the worker is not Ready, and its host does not respond either."""
+        return self.is_dead and self.problem == UNREACHABLE
 
 
 class Exclusion(Struct, frozen=True, kw_only=True):
@@ -81,7 +92,7 @@ def workers_of(state: ClusterState) -> list[Worker]:
         if (host := hosts.get(name)) and host.roles != ("worker",):
             continue
         if host and host.ssh_failed:
-            problem = "is unreachable over SSH"
+            problem = UNREACHABLE
         elif not node.ready and not interrupted.is_node_interrupted(node, state):
             problem = "is not Ready"
         versions = tuple(filter(None, (node.kubelet, node.kube_proxy)))

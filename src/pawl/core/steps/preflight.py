@@ -73,9 +73,26 @@ async def preflight(action: Preflight, ctx: Context) -> str:
     return note + await take_baseline(ctx)
 
 
+async def _cordon_down_workers(ctx: Context) -> None:
+    """Cordon the workers that a rollback skips because they are down. Otherwise, they would get
+    pods when they return with a kubelet that is too new. The next rollback uncordons them."""
+    for worker in ctx.exclusion().unavailable:
+        node = ctx.state.node(worker.node)
+        if (
+            worker.is_down
+            and worker.is_ahead_of(ctx.plan.target)
+            and node
+            and not node.unschedulable
+        ):
+            # The report must not list this cordon as a temporary change to revert.
+            async with ctx.effect("cordon-skipped", node.name, on_host=False):
+                await ctx.ports.kube.cordon(node.name, ctx.owner)
+
+
 @performs(CheckRollbackReadiness)
 async def check_rollback_readiness(action: CheckRollbackReadiness, ctx: Context) -> str:
-    """Check the objects again, because the rollback of the nodes can take hours."""
+    """Check the objects again, because the rollback of the nodes can take hours. The API servers
+    change next, so this step also cordons the workers that are left behind."""
     if action.rehearse:
         ctx.waiting("rehearsing the old API server on an etcd snapshot, which takes a few minutes.")
     state = ctx.exclusion().apply(await ctx.observe())
@@ -83,6 +100,7 @@ async def check_rollback_readiness(action: CheckRollbackReadiness, ctx: Context)
     if blockers := [each for each in found if each.is_blocking and not ctx.accepts(each)]:
         details = "\n".join(f"  - {message}" for message in format_blockers(blockers))
         raise StepFailed(f"the cluster is no longer ready for the rollback:\n{details}")
+    await _cordon_down_workers(ctx)
     notes = [each.sentence() for each in found if not each.is_blocking]
     notes += [f"Not checked: rehearsal of the rollback ({gap})"] if gap else []
     return " ".join(notes) or "no new findings"

@@ -116,6 +116,10 @@ class Versions(_Message, frozen=True, kw_only=True):
     storage: str = ""
 
 
+class UserList(_Message, frozen=True, kw_only=True):
+    users: tuple[str, ...] = ()
+
+
 class DowngradeResponse(_Message, frozen=True, kw_only=True):
     version: str = ""
 

@@ -14,7 +14,14 @@ import anyio
 import anyio.to_thread
 
 from pawl.core.adapters.etcd import peer_traffic
-from pawl.core.adapters.etcd.gateway import DowngradeResponse, EtcdBusy, EtcdRefused, Gateway, Range
+from pawl.core.adapters.etcd.gateway import (
+    DowngradeResponse,
+    EtcdBusy,
+    EtcdRefused,
+    Gateway,
+    Range,
+    UserList,
+)
 from pawl.core.adapters.etcd.local_restore import restore_locally
 from pawl.core.adapters.etcd.members import client_url, hosts_of
 from pawl.core.adapters.etcd.snapshot import SnapshotWriter, discard, exists_with_size
@@ -194,6 +201,10 @@ class GatewayEtcd:
             revision=revision,
             compact_revision=answer.compact_revision,
         )
+
+    async def users(self) -> tuple[str, ...]:
+        url = await self._newest_member_url()
+        return (await self._gateway.call(url, "auth/user/list", {}, UserList)).users
 
     async def downgrade(self, verb: str, minor: str = "") -> str:
         if verb not in ("validate", "enable", "cancel"):

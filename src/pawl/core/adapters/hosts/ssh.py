@@ -282,6 +282,11 @@ class SshHosts:
         argv = crash_evidence.log_command(self._layout, node, component, self._pod_logs)
         return (await self.connections.query(host, argv, timeout=self.call_seconds)).out
 
+    async def has_program(self, host: str, name: str) -> bool:
+        script = 'if [ -x "$(command -v -- "$1")" ] || [ -x "/bin/$1" ]; then echo found; fi'
+        # For a builtin such as `test`, the shell prints no path, so /bin is tried too.
+        return bool(await self.query(host, ["/bin/sh", "-c", script, "sh", name]))
+
     async def file_identity(self, host: str, path: str) -> str:
         script = '[ ! -e "$1" ] || stat -c %i.%W -- "$1"'
         return single_line((await self.query(host, ["/bin/sh", "-c", script, "sh", path])).strip())[

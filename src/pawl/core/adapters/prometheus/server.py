@@ -51,6 +51,18 @@ class _Data(msgspec.Struct, frozen=True, kw_only=True):
     result: msgspec.Raw = msgspec.Raw(b"[]")
 
 
+class _Rule(msgspec.Struct, frozen=True, kw_only=True):
+    name: str
+
+
+class _RuleGroup(msgspec.Struct, frozen=True, kw_only=True):
+    rules: tuple[_Rule, ...] = ()
+
+
+class _RuleGroups(msgspec.Struct, frozen=True, kw_only=True):
+    groups: tuple[_RuleGroup, ...] = ()
+
+
 class PrometheusMetrics:
     """Queries a Prometheus-compatible server. `labels` are added to every selector in a query."""
 
@@ -62,6 +74,15 @@ class PrometheusMetrics:
         query = add_matchers(query, self._labels)
         form = {"query": query, "time": f"{at:.3f}", "nocache": "1"}
         return await self._request("/api/v1/query", form)
+
+    async def alert_names(self) -> set[str]:
+        """Return the names of the server's alerting rules. Some servers do not list any."""
+        response = await self._http.request("GET", "/api/v1/rules?type=alert&exclude_alerts=true")
+        try:
+            data = decode_json(decode_json(response.content, _Envelope).data, _RuleGroups)
+        except msgspec.DecodeError:
+            return set()
+        return {rule.name for group in data.groups for rule in group.rules}
 
     async def range(self, query: str, start: float, end: float, step: float) -> tuple[Series, ...]:
         query = add_matchers(query, self._labels)

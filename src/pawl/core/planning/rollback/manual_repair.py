@@ -5,11 +5,11 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Sequence
 
+from pawl.core.model.actions import CheckRollbackReadiness
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.findings import Code, Finding, Subject, finding
-from pawl.core.model.plan import Target
+from pawl.core.model.plan import Plan, Target
 from pawl.core.model.plural import abbreviate
-from pawl.core.model.version import Version
 from pawl.core.planning.repair import can_repair
 from pawl.core.rules import health, outages
 from pawl.core.rules.diagnosis import can_version_help
@@ -106,15 +106,21 @@ def _lost_hosts(lost: Sequence[Host], state: ClusterState) -> str:
     return "\n".join([summary, *numbered])
 
 
-def skipped_workers(excluded: Exclusion, target: Target) -> Iterator[Finding]:
+def skipped_workers(excluded: Exclusion, plan: Plan) -> Iterator[Finding]:
     """Yield a warning for each unavailable worker that keeps a version that the target reverts."""
-    for worker in excluded.unavailable if target.kubernetes else ():
-        if any(target.reverts_node(Version.parse(version)) for version in worker.versions):
-            node = shlex.quote(worker.node)
-            yield finding(
-                Code.ROLLBACK_SKIPS_WORKER,
-                Subject("node", worker.node),
-                f"{worker.problem}, so it is skipped, and may be newer than the API servers.",
-                f"Run `kubectl cordon {node}` before it returns. Then run `pawl rollback --to "
-                f"{target.kubernetes}` again, and uncordon it.",
-            )
+    target = plan.target
+    cordons = any(isinstance(step.action, CheckRollbackReadiness) for step in plan.steps)
+    for worker in (w for w in excluded.unavailable if w.is_ahead_of(target)):
+        command = f"`pawl rollback --to {target.kubernetes}`"
+        remedy = (
+            f"The rollback cordons it. When it returns, run {command} again."
+            if cordons and worker.is_down
+            else f"Run `kubectl cordon {shlex.quote(worker.node)}` before it returns. Then run "
+            f"{command} again, and uncordon it."
+        )
+        yield finding(
+            Code.ROLLBACK_SKIPS_WORKER,
+            Subject("node", worker.node),
+            f"{worker.problem}, so it is skipped, and may be newer than the API servers.",
+            remedy,
+        )

@@ -15,6 +15,7 @@ import httpx2
 import pytest
 
 from pawl.core.adapters.etcd import EtcdReader, Gateway
+from pawl.core.adapters.etcd.port import GatewayEtcd
 from pawl.core.adapters.hosts import v2_store
 from pawl.core.adapters.hosts.startup import stored
 from pawl.core.model.facts.cluster import Host, Installed
@@ -134,3 +135,16 @@ def test_user_authentication_is_reported_once(member: Cluster, release: str, fla
         }.items():
             client.post(f"/v3/auth/{method}", json=request).raise_for_status()
         assert asyncio.run(causes()) == ["etcd-auth"]
+
+
+def test_users_are_listed_while_authentication_is_disabled(member: Cluster) -> None:
+    async def users() -> tuple[str, ...]:
+        gateway = Gateway(member.config, timeout=60)
+        found = await GatewayEtcd(gateway, lambda: HOSTS[:1], member.client).users()
+        await gateway.aclose()
+        return found
+
+    with running(member, NEW, "--client-cert-auth", "--bcrypt-cost=4") as client:
+        assert asyncio.run(users()) == ()
+        client.post("/v3/auth/user/add", json={"name": "root", "password": "x"}).raise_for_status()
+        assert asyncio.run(users()) == ("root",)
