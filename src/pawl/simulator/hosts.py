@@ -157,7 +157,9 @@ class SimHosts(SimPort):
         return True  # The simulator runs no commands.
 
     async def file_identity(self, host: str, path: str) -> str:
-        _, found = await self.reach(host)
+        world, found = await self.reach(host)
+        if path.endswith("/etcd-events.service"):
+            return "1.1" if world.etcd.has_events_cluster else ""
         return found.data_identity if found.disk_has_data else ""
 
     async def remove_staged(self, host: str, component: str, version: str, epoch: int) -> None:

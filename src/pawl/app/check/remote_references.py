@@ -8,6 +8,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from pawl.core.adapters.prometheus.server import PrometheusMetrics
+from pawl.core.model.actions import NodeAction
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code, Finding, finding
@@ -25,8 +26,10 @@ async def host_findings(
     are usually alike, so one of them is checked."""
     found = []
     for index, hook in enumerate(config.hooks):
+        if hook.run_on != "host":
+            continue
         actions = (s.action for s in plan.steps if hook.name in s.action.maintenance.hooks)
-        targets = (state.host(action.on(state)) for action in actions if hook.run_on == "host")
+        targets = (state.host(a.on(state)) for a in actions if isinstance(a, NodeAction))
         samples = {h.maintenance_pool: h.name for h in targets if h and h.ssh and h.reachable}
         for name in samples.values():
             with suppress(PawlError):

@@ -8,7 +8,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from pawl.app.cluster import Cluster
-from pawl.app.planning.etcd_users import require_no_etcd_users
+from pawl.app.planning.etcd_limits import require_no_etcd_users
 from pawl.app.planning.inventory_changes import with_inventory_changes
 from pawl.app.planning.late_findings import with_findings
 from pawl.app.planning.object_changes import with_object_changes
