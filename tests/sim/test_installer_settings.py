@@ -16,6 +16,7 @@ from pawl.core.planning import overview
 from pawl.core.rules.etcd_tag import tag_change
 from pawl.simulator.cluster import SimCluster
 from support.sim.harness import build_plan, run_plan, virtual
+from support.sim.recovery import ROLL_BACK, small_drill
 from support.sim.rollback import roll_back
 
 APT = "/etc/apt/sources.list.d/kubernetes.list"
@@ -71,7 +72,8 @@ async def test_renewal_finds_the_certificates_and_never_shortens_them(
     sim.world.kubeadm_settings = KubeadmState(certificates="/etc/kubernetes/ssl")
     sim.world.hosts["cp-1"].certificates = {path: sim.world.now + days * 86_400.0}
     upgrade = build_plan(sim, Target(kubernetes="1.36.2"))
-    assert [c.subject for c in upgrade.changes or ()] == [f"cp-1:{path}"] * is_renewed
+    renewed = [c.subject for c in upgrade.changes or () if c.subject.endswith(".crt")]
+    assert renewed == [f"cp-1:{path}"] * is_renewed
     expiry = iso_date(sim.world.now + max(days, 365) * 86_400.0)
     assert f"the first one expires on {expiry} ({path} on cp-1)" in overview.text(upgrade)
 
@@ -117,3 +119,14 @@ async def test_upgrade_and_rollback_update_the_tag_and_the_package_sources() -> 
         ["1.33", "1.33", "1.35"],
         "3.5.33-0",
     )
+
+
+@virtual
+async def test_rollback_lowers_the_package_sources_of_a_repaired_kubelet() -> None:
+    drill = await small_drill()
+    worker = drill.world.hosts["worker-1"]
+    worker.package_sources = {APT: ("1.34",)}
+    drill.crash("kubelet", "worker-1")
+    await drill.wait(120)
+    assert await drill.pawl(ROLL_BACK) == 0
+    assert worker.package_sources == {APT: ("1.33",)}

@@ -31,6 +31,7 @@ SECRETS = (
     "tailscale up --authkey tskey-madeup",
     "Authorization: ApiKey madeup",
     "https://user:p@madeup@example.org/",
+    "HTTPS_PROXY=user:madeup@proxy.example.org:3128",
     '{"token": "madeup"}',
 )
 
@@ -54,6 +55,7 @@ def test_journal_redacts_messages_at_any_depth(tmp_path: Path) -> None:
         "Run `ssh -p 22 host mkdir -p /etc`.",
         "workloads of Secret: forbidden.",
         "Cannot pull https://mirror:5000/pause@sha256:0123.",
+        "User oidc:ana@example.org cannot list nodes.",
         "Set TOKEN_FILE=/etc/token.",
         "Pass --ask-sudo-password to enter it.",
         "Remove --service-account-max-token-expiration=24h and BoundToken=true.",

@@ -30,6 +30,8 @@ MAY_BE_SECRET = re.compile(_WORDS)
 prints the operator's own configuration, and the name of a field is enough to review it."""
 MIN_SECRET_LENGTH = 6
 """Shorter values are switches or syntax, such as "false" or "---"."""
+_LOGIN = re.compile(r"(?<![\w.%/-])([\w.%-]{1,100}+:)[^\s/@]{1,200}+(?=@(?!sha\d+:))")
+"""Matches USER:PASSWORD@HOST without a scheme, whatever the name of the setting is."""
 _BLOCK = rf"(?:[|>][-+]?|{re.escape(REDACTED)})"
 """The start of a YAML block, which `redact` may have mistaken for the value."""
 _SECRETS_IN_TEXT = (
@@ -86,6 +88,7 @@ def _without_sensitive_values(node: Any, name: str = "", *, is_data: bool = Fals
     if isinstance(node, str) and len(node) >= MIN_SECRET_LENGTH:
         if MAY_BE_SECRET.search(name):
             return REDACTED
+        node = _LOGIN.sub(rf"\1{REDACTED}", node)
         for pattern in _SECRETS_IN_TEXT if "\n" in node else ():
             node = pattern.sub(rf"\1{REDACTED}", node)
     return node

@@ -87,6 +87,7 @@ def _patterns(name: str) -> tuple[re.Pattern[str], ...]:
         r"(\bBearer +)[\w.~+/=-]+",
         r"()(?<=://)[^\s/?#:]*+:\S{0,300}(?=@(?!sha256:))",  # a password may contain "/" and "@"
         r"()(?<=://)[^\s/@]++(?=@)",
+        r"(?i)(_proxy=[\"']?[\w.%-]{1,100}+:)[^\s/]{1,300}(?=@)",  # without a scheme
         r"(?i)([?&](?:sig|key|code|[\w-]{0,20}signature)=)[^&\s]+",
         # The path of a webhook URL is its credential. Paths of the Kubernetes API or docs are not.
         r"(?i)(https?://(?=\S{0,200}?hook)(?!docs\.)[^\s/]+/)(?!api/v1/|apis/|docs/)[^\s\"'`]+",

@@ -84,15 +84,17 @@ def _outdated_sources(draft: Draft, before: ClusterState) -> Iterator[tuple[str,
     minor = minor_of(draft.target.kubernetes)
     if minor is None or not draft.includes("nodes"):
         return
+    # A repair may have lowered some kubelets before this plan, so all of them count.
+    kubelets = (minor_of(host.component("kubelet").selected_version) for host in before.hosts)
+    newest = max([minor, *filter(None, kubelets)])
     for host in (h for h in draft.state.hosts if h.package_sources):
         if minor_of(host.component("kubelet").selected_version) != minor:
             continue
         if not draft.target.selects_host(host, draft.state):
             continue
-        previous = minor_of(before.installed(host.name, "kubelet").selected_version) or minor
         for path, old in package_sources.outdated(host, str(minor)).items():
-            # A repository that is newer than the kubelet ever was prepares the next upgrade.
-            if Minor.parse(old) <= max(previous, minor):
+            # A repository that is newer than every kubelet prepares the next upgrade.
+            if Minor.parse(old) <= newest:
                 yield f"{host.name}:{path}", old
 
 

@@ -93,3 +93,11 @@ def test_variable_or_entry_that_may_be_a_key_is_hidden_but_a_reference_is_not() 
     diff = str(object_diff(pod(env=env) | {"data": {"ipsec-key": "s3cr3t"}}, pod(env=[])))
     assert "s3cr" not in diff
     assert all(name in diff for name in ("SIGNING_KEY", "ipsec-key", "accounts", "operator"))
+
+
+def test_login_without_a_scheme_is_hidden_but_an_image_digest_is_not() -> None:
+    variable = {"name": "UPSTREAM", "value": "ana:madeup@proxy.example.org:3128"}
+    pod = {"kind": "Pod", "spec": {"env": [variable], "image": "pause:3.10@sha256:0123"}}
+    text = "\n".join(object_diff({"kind": "Pod", "spec": {}}, pod))
+    assert "madeup" not in text
+    assert "pause:3.10@sha256:0123" in text
