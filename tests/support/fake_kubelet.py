@@ -27,7 +27,7 @@ each() { # FORMAT: for each manifest its component and image
 		[ -e "$file" ] || continue
 		name=$(basename "$file" .yaml)
 		printf "$1" "$name" "$name" "$(sed -n 's/^ *image: //p' "$file")"
-	done | sed 's/,$//'
+	done
 }
 case "$1 $2" in
 'ps -q')
