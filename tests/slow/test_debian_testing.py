@@ -21,6 +21,9 @@ HOST_SCRIPT_TESTS = (
     "tests/security/test_hostile_processes.py",
     "tests/security/test_local_users.py",
 )
+APPLICABLE = "not rpm and not test_containerd_runtime and not test_selinux_labels"
+"""test_containerd_runtime upgrades the host's containerd 1.x. test_selinux_labels stores labels
+without SELinux, and Rust's `stat` does not read those."""
 RPM_TESTS = (
     "tests/conformance/core/adapters/artifacts/test_rpm_packages.py",
     "tests/conformance/core/adapters/hosts/test_package_upgrades.py",
@@ -43,7 +46,7 @@ def test_root_has_the_replacements_of_the_usual_tools(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("pattern", HOST_SCRIPT_TESTS)
 def test_host_scripts_work_on_debian_testing(pattern: str, tmp_path: Path) -> None:
-    assert_tests_pass(tmp_path, "not rpm", *sorted(map(str, ROOT.glob(pattern))))
+    assert_tests_pass(tmp_path, APPLICABLE, *sorted(map(str, ROOT.glob(pattern))))
 
 
 @pytest.mark.xfail(

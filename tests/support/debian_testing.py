@@ -20,7 +20,7 @@ from support.paths import ROOT
 
 _PACKAGES = (
     "rust-coreutils", "sudo-rs", "openssh-server", "containerd", "rpm", "createrepo-c", "curl",
-    "socat", "procps", "iproute2", "ca-certificates", "python3",
+    "socat", "procps", "iproute2", "ca-certificates", "openssh-client", "git", "python3",
 )  # fmt: skip
 """python3 provides the libraries that this host's interpreter needs."""
 _ENTER = """\
@@ -28,14 +28,16 @@ lower=$1 scratch=$2 cache=$3 checkout=$4 shared=$5
 shift 5
 cd "$scratch"
 mkdir upper work root
+mkdir -m 1777 tmp
 mount -t overlay -o "lowerdir=$lower,upperdir=upper,workdir=work" overlay root
 
-# Make all changes to the root before the first bind mount, through which they would reach the host.
+# Make all changes to the root before the host's paths are mounted, or they would change the host.
 for file in root/usr/lib/cargo/bin/coreutils/* root/usr/lib/cargo/bin/sudo; do
     ln -sf "${file#root}" root/usr/bin
 done
 ln -sf bash root/usr/bin/sh
 touch root/etc/sudoers
+mount --bind tmp root/tmp # tests create whiteouts, which an overlay forbids
 mkdir -p "root$cache"
 IFS=:
 for path in $shared; do

@@ -355,7 +355,8 @@ async def test_noexec_install_directory_is_reported(
     binary.write_text("#!/bin/sh\n")
     binary.chmod(0o644)
     (message,) = await runtime.flag_errors("h1", "kubelet", "1.37.0", ())
-    assert "Permission denied. Check whether `layout.root` is mounted noexec" in message
+    assert "Permission denied" in message
+    assert "Check whether `layout.root` is mounted noexec" in message
 
 
 async def test_switch_is_atomic_and_requires_a_staged_version(
@@ -432,17 +433,16 @@ async def test_running_checksum_is_taken_from_the_running_process(
 ) -> None:
     """The file on disk is replaced while the process runs."""
     binary = tmp_path / "etcd"
-    shutil.copy("/bin/sleep", binary)
+    shutil.copy("/bin/sh", binary)  # Rust's `sleep` does not run under another name.
     sha256 = hashlib.sha256(binary.read_bytes()).hexdigest()
-    running = subprocess.Popen([binary, "60"])
+    running = subprocess.Popen([binary], stdin=subprocess.PIPE)
     try:
         systemd.runs(running.pid)
         binary.unlink()
         binary.write_bytes(b"another")
         assert await runtime.running_checksum("h1", "etcd") == sha256
     finally:
-        running.kill()
-        running.wait()
+        running.communicate()
     systemd.runs(0)
     assert await runtime.running_checksum("h1", "etcd") == ""
     systemd.set_state("silent")
