@@ -61,7 +61,8 @@ async def follow_advice(drill: Drill, line: str, is_healthy: Callable[[], bool])
                 for name in names.split():
                     del drill.world.nodes[name]
                     drill.world.changed("delete-node", name)
-            previous, line = line, first_advice(drill.out)
+            # If the new version has recovered, pawl offers both directions.
+            previous, line = line, first_advice(drill.out.rpartition("To roll back regardless")[2])
             if line == "run" and "failurePolicy to Ignore" in drill.out:
                 drill.world.pods.webhooks = ()
     raise AssertionError(f"the cluster is still unhealthy: {drill.log}")

@@ -39,7 +39,8 @@ def without_removed_flags(text: str, version: str) -> str:
 def without_flag(text: str, flag: str) -> str:
     """Return the content of kubeadm-flags.env without a flag and its value."""
     value = r"""(?:\\"[^"]*\\"|[^\s"'])*"""
-    return re.sub(rf"[ \t]*{flag}(?:=|[ \t]+(?!-)){value}", "", text)
+    setting = rf"{flag}(?:=|[ \t]+(?!-)){value}"
+    return re.sub(rf'(?<=ARGS="){setting}[ \t]*|[ \t]*{setting}', "", text)
 
 
 def cri_socket(instance_config: str) -> str:
