@@ -40,7 +40,7 @@ def simulated(**options: object) -> SimCluster:
 
 
 def report_of(cluster: SimCluster, plan: Plan) -> Report:
-    return build(plan, cluster.journal.events(RUN), None, cluster.config.layout)
+    return build(plan, cluster.journal.events(RUN), None)
 
 
 def kinds(report: Report) -> list[tuple[str, str]]:
@@ -171,7 +171,7 @@ async def test_report_of_a_kubeadm_upgrade_ends_with_the_remaining_tasks() -> No
     await run_plan(cluster, plan)
     tasks = markdown.render(report_of(cluster, plan)).rpartition("\n## ")[2]
     assert tasks.startswith("Follow-up tasks")
-    assert "package repository on each host at v1.37" in tasks
+    assert "configuration management" in tasks
     assert "etcd snapshot" in tasks
 
 

@@ -95,6 +95,17 @@ async def test_pinned_etcd_that_rejects_kubeadms_flags_blocks_the_plan() -> None
 
 
 @virtual
+async def test_outdated_etcd_flag_in_kubeadm_config_blocks_the_plan_until_it_is_renamed() -> None:
+    sim, goal = cluster("1.36.0", "3.6.14"), Goal(kubernetes="1.37.0", etcd="3.7.1")
+    section = "etcd: {local: {extraArgs: [{name: %s, value: 1h}]}}\n"
+    sim.world.kubeadm_sections = section % "experimental-corrupt-check-time"
+    with pytest.raises(Refused, match=r"PAWL-H070 .*use --corrupt-check-time=1h"):
+        await plan(sim.session(), goal)
+    sim.world.kubeadm_sections = section % "corrupt-check-time"
+    assert (await plan(sim.session(), goal)).target.etcd == "3.7.1"
+
+
+@virtual
 async def test_upgrade_and_rollback_update_the_tag_and_the_package_sources() -> None:
     sim = cluster("1.33.4", "3.5.33")
     hosts = sim.world.hosts

@@ -57,6 +57,8 @@ async def test_conflict_blocks_the_plan_until_it_is_waived() -> None:
     assert "data.port" in message
     command = re.findall(r"pawl (check waive .*) TEXT", message)[0]
     assert await drill.pawl(f"{command} tested") == 0
+    assert await drill.pawl(f"plan --to {NEW} --details") == 0
+    assert "+ data.ttl: 60" in drill.out
     await drill.upgrade()
 
 

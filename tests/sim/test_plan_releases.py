@@ -39,6 +39,8 @@ async def test_intermediate_etcd_is_the_oldest_safe_release_unless_pinned(
     in_group: bool, options: str, path: str
 ) -> None:
     drill = Drill(["etcd"] if in_group else [], etcd_version="3.5.21", workers=1)
+    # kubeadm 1.33 could not join a node with etcd 3.7.
+    assert await drill.pawl("check waive PAWL-H070 'etcd on a joining node' --reason tested") == 0
     assert await drill.pawl(f"plan {options}") == 0
     assert f"etcd {path}" in " ".join(drill.out.split())
 

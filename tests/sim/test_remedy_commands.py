@@ -456,6 +456,10 @@ EXCEPTIONS = {
     (Code.NEEDS_COMPONENT, "status"): (
         "sim/test_diagnosis.py::test_every_command_begins_with_the_cause_in_15_lines"
     ),
+    # The refusal prints only the short remedy, so this test follows the long one.
+    (Code.OBJECT_CONFLICT, "plan"): (
+        "sim/test_object_changes.py::test_conflict_blocks_the_plan_until_it_is_waived"
+    ),
     # The state needs a forged journal.
     (Code.UNVERIFIED_PLAN, "runs abort"): (
         "sim/test_forged_plans.py::test_abort_of_a_forged_run_executes_none_of_its_steps"

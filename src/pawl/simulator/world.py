@@ -165,6 +165,8 @@ class World:
     """The `kubernetesVersion` in kubeadm-config, or "" without kubeadm."""
     kubeadm_settings: KubeadmState = field(default_factory=KubeadmState)
     """The add-on and etcd settings in kubeadm-config."""
+    kubeadm_sections: str = ""
+    """More lines of the ClusterConfiguration."""
     kubeadm_flags: tuple[str, ...] = ()
     """The `apiServer.extraArgs` in kubeadm-config."""
     unpullable_images: frozenset[str] = frozenset()

@@ -105,6 +105,9 @@ class ScriptedSession:
     async def kubeadm_config(self) -> str:
         return self.kubeadm or ""
 
+    async def eviction_denial(self, pod: str) -> str:
+        return ""
+
     @property
     def flag_validator(self) -> ScriptedSession:
         return self

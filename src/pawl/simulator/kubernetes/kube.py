@@ -102,7 +102,7 @@ class SimKube(SimPort):
         arguments = ", ".join(f"{{name: {name}, value: {value}}}" for name, value in pairs)
         return (
             f"kind: ClusterConfiguration\nkubernetesVersion: v{world.kubeadm_config}\n"
-            f"apiServer: {{extraArgs: [{arguments}]}}\n"
+            f"apiServer: {{extraArgs: [{arguments}]}}\n{world.kubeadm_sections}"
         )
 
     async def kubeadm_state(self) -> KubeadmState:

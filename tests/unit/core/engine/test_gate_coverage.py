@@ -27,7 +27,8 @@ PORTS = {
         hosts.Hosts,
         "reboot",
         "claim postpone_recovery record_plan plan_status uptime component_log file_identity "
-        "active_package_manager remove_staged watch_cordon has_v2_data restore_snapshot write_note",
+        "active_package_manager remove_staged watch_cordon has_v2_data restore_snapshot write_note "
+        "has_program",
     ),
     "runtime": (
         hosts.Runtime,
@@ -40,7 +41,7 @@ PORTS = {
         "defragment",
         "sample_traffic "
         "revision connected_peers move_leader snapshot test_restore copy_snapshot snapshot_exists "
-        "discard hashes downgrade",
+        "discard hashes downgrade users",
     ),
     "balancer": (balancer.Balancer, "drain remove", "members connection_count enable add"),
     "hooks": (hooks.Hooks, "run", ""),
@@ -51,8 +52,8 @@ PORTS = {
     ),
     "kubeadm": (
         hosts.Kubeadm,
-        "upgrade renew",
-        "list_images pull_image restore_cri_socket set_package_minor",
+        "upgrade renew write",
+        "list_images pull_image restore_cri_socket set_package_minor preview differences",
     ),
     "driver": (
         groups.GroupDriver,

@@ -691,9 +691,10 @@ def test_every_code_has_a_test_case() -> None:
         "PAWL-N017",  # tests/security/test_api_workers.py
         "PAWL-N016",  # tests/sim/test_changing_workers.py
         *("PAWL-H040", "PAWL-H041", "PAWL-H042", "PAWL-H045"),  # test_containerd_checks.py
-        "PAWL-E033",
-        "PAWL-H070",
-    }  # see tests/sim/test_default_etcd.py
+        "PAWL-E033",  # tests/sim/test_default_etcd.py
+        "PAWL-H070",  # tests/sim/test_installer_settings.py
+        "PAWL-C040",  # tests/sim/test_object_changes.py
+    }
 
 
 def test_rejection_lists_every_reason_with_its_remedy() -> None:

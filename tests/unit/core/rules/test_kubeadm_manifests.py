@@ -100,30 +100,6 @@ def test_flags_that_the_plan_rewrites_are_not_reported() -> None:
         assert len(drift_findings(state, goal, KubeadmConfig())) == findings
 
 
-@pytest.mark.parametrize(
-    ("target", "runs", "findings"),
-    [
-        (Target(etcd="3.7.1"), "3.6.14", 1),
-        (Target(kubernetes="1.37.0"), "3.7.1", 1),
-        (Target(kubernetes="1.37.0"), "3.6.14", 0),
-    ],
-)
-def test_outdated_flags_that_kubeadm_would_give_a_new_member_are_reported(
-    target: Target, runs: str, findings: int
-) -> None:
-    """pawl writes the new flag names only to the manifests."""
-    state = cluster()
-    for host in ("etcd-1", "etcd-2", "etcd-3"):
-        state = edits.installed(
-            state, host, "etcd", pod=True, running_version=runs, selected_version=runs
-        )
-    old = {"etcd": ("--experimental-corrupt-check-time=1h",)}
-    found = drift_findings(state, target, KubeadmConfig(extra_args=old))
-    assert len(found) == findings
-    for each in found:
-        assert "use --corrupt-check-time=1h" in each.remedy
-
-
 def test_one_finding_covers_all_control_plane_nodes() -> None:
     state = cluster()
     for host in ("cp-1", "cp-2"):

@@ -39,9 +39,11 @@ _YAML = re.compile(r"""^(?:---|\{|["']?[\w.-]+["']?:(?:\s|$))""", re.MULTILINE)
 """Matches a line that only a YAML inventory has. Such a file needs no extension."""
 _INVENTORY_NAME = re.compile(r"(hosts|inventory).*|.*\.ini")
 _INVENTORY_LINE = re.compile(
-    r"""\A#!|^plugin:|^\[\w|^\s+"?(hosts|children|vars)"?:\s*([-#{]|$)""", re.MULTILINE
+    r"""\A#!|^plugin:|^\[\w|^[\w.-]+\[\w+:\w|^\s+"?(hosts|children|vars)"?:\s*([-#{]|$)""",
+    re.MULTILINE,
 )
-"""Matches a script, a plugin's configuration, an INI section or a part of a YAML group."""
+"""Matches a script, a plugin's configuration, an INI section, a range of hosts or a part of a YAML
+group."""
 _PORT = re.compile(r"(?:\[([0-9a-fA-F:]+)\]|((?:[^:\[\]]|\[[^\]]*\])+)):([0-9]+)")
 _RANGE = re.compile(r"\[(?:([0-9]*):([0-9]+)|([a-zA-Z]):([a-zA-Z]))(?::([1-9][0-9]*))?\]")
 _REFERENCE = re.compile(r"\{\{\s*(\w+)\s*\}\}")
