@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import runpy
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -47,6 +48,14 @@ def test_every_path_of_a_tier_exists() -> None:
         file, _, test = path.partition("::")
         assert (ROOT / file).exists()
         assert not test or f"def {test.partition('[')[0]}(" in (ROOT / file).read_text()
+
+
+def test_modules_of_one_suite_have_distinct_names() -> None:
+    """pytest imports a module by its file name, and cannot collect two that share one."""
+    for suite in SUITES:
+        directories = [ROOT / path for path in suite.paths if (ROOT / path).is_dir()]
+        names = Counter(m.name for path in directories for m in path.rglob("test_*.py"))
+        assert [name for name, count in names.items() if count > 1] == [], suite.name
 
 
 def test_every_kubeadm_version_pair_and_every_record_has_a_shard() -> None:
