@@ -1,14 +1,16 @@
-"""Build the driver of each machine group."""
+"""Build the driver and the publisher of each machine group."""
 
 from __future__ import annotations
 
 from functools import partial
 from typing import TYPE_CHECKING
 
+from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.ports.groups import GroupDriver
 from pawl.infra.aws.driver import AsgDriver
 from pawl.infra.command_driver import CommandDriver
 from pawl.infra.group_commands import GroupCommands
+from pawl.infra.publishers import Publisher
 from pawl.infra.terraform_cli.driver import TerraformDriver
 from pawl.infra.terraform_cli.publish import publish_asg
 
@@ -23,17 +25,32 @@ def create_drivers(session: HostSession) -> dict[str, GroupDriver]:
     drivers: dict[str, GroupDriver] = {}
     for group in config.groups:
         work_dir = session.state_dir / "groups" / group.name
-        commands = GroupCommands(
-            group, session.path.resolve().parent, work_dir, session.child_environment()
-        )
+        commands = _commands(session, group)
         module = next((m for m in session.root_modules if group in m.groups), None)
         if group.command:
             drivers[group.name] = CommandDriver(group, group.command, commands)
         elif module and not group.asg:
             drivers[group.name] = TerraformDriver(group, module, work_dir, commands, session.aws)
-        elif module and not group.publish:
+        elif module and not group.publisher:
             publish = partial(publish_asg, module, group, work_dir)
             drivers[group.name] = AsgDriver(group, session.aws, publish, balancer)
         else:
-            drivers[group.name] = AsgDriver(group, session.aws, commands.publish, balancer)
+            publisher = session.publishers.get(group.name, commands)
+            drivers[group.name] = AsgDriver(group, session.aws, publisher.publish, balancer)
     return drivers
+
+
+def create_publishers(session: HostSession) -> dict[str, Publisher]:
+    """Return the publishers of the groups that have one, by group name."""
+    publishers: dict[str, Publisher] = {}
+    for group in session.config.groups:
+        if group.publish:
+            publishers[group.name] = _commands(session, group)
+    return publishers
+
+
+def _commands(session: HostSession, group: GroupConfig) -> GroupCommands:
+    work_dir = session.state_dir / "groups" / group.name
+    return GroupCommands(
+        group, session.path.resolve().parent, work_dir, session.child_environment()
+    )

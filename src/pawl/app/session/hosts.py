@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from pawl.core.ports.inuse import FlagValidator
     from pawl.core.ports.templates import Templates
     from pawl.infra.aws.api import Aws
+    from pawl.infra.publishers import Publisher
     from pawl.infra.terraform_cli.command import Terraform
     from pawl.infra.terraform_cli.root_module import RootModule
 
@@ -40,6 +41,12 @@ class HostSession(LocalSession):
         return create_drivers(self)
 
     @cached_property
+    def publishers(self) -> Mapping[str, Publisher]:
+        from pawl.app.factories.groups import create_publishers
+
+        return create_publishers(self)
+
+    @cached_property
     def root_modules(self) -> list[RootModule]:
         from pawl.infra.terraform_cli.root_module import RootModule
 
@@ -51,10 +58,12 @@ class HostSession(LocalSession):
 
     @cached_property
     def templates(self) -> Templates | None:
-        from pawl.infra.terraform_cli.templates import TerraformTemplates
+        from pawl.infra.publishers import GroupTemplates
 
         directory = self.path.resolve().parent
-        return TerraformTemplates(self.config, directory, self.root_modules, self.groups)
+        return GroupTemplates(
+            self.config, directory, self.root_modules, self.groups, self.publishers
+        )
 
     @cached_property
     def infrastructure(self) -> Terraform | None:

@@ -17,8 +17,6 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.findings import Code
 from pawl.core.model.plan import Phase
-from pawl.core.model.redaction import format_command
-from pawl.core.model.settings.add_ons import with_version
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.version import Version
 from pawl.core.planning import maintenance
@@ -124,7 +122,7 @@ def publish(draft: Draft, group: Group, target: Version, source: str = "") -> No
         return
     unknown = GroupConfig(name=group.name, role=group.role)
     config = next((g for g in draft.config.groups if g.name == group.name), unknown)
-    command, sets_version = config.publish_command, config.publish or config.version_variable
+    command, sets_version = config.publish_command, config.publisher or config.version_variable
     final = draft.target.etcd if group.role == "etcd" else draft.target.kubernetes
     is_intermediate = target != Version.parse(final)
     if is_intermediate and not sets_version and (command or any(m.outdated for m in group.active)):
@@ -154,9 +152,8 @@ def publish(draft: Draft, group: Group, target: Version, source: str = "") -> No
 
 
 def _describe_publish(config: GroupConfig, group: Group, version: str) -> str:
-    if config.publish:
-        command = format_command(with_version(config.publish, version))
-        return f"Runs this command on the runner: {command}"
+    if config.publisher:
+        return config.publisher.describe(version)
     values = config.variables_for(version).items()
     sentences = [f"Sets the Terraform variable {name} to {value}." for name, value in values]
     if config.terraform:

@@ -19,11 +19,11 @@ from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.config import sanitize_cluster_name
 from pawl.infra.aws import groups
 from pawl.infra.aws.api import Aws
+from pawl.infra.aws.publisher_discovery import KOPS_TAG, publisher_settings
 from pawl.infra.cluster_tags import cluster_of, group_name
 
 MAX_INSTANCE_IDS = 50
 """Maximum number of IDs in one DescribeAutoScalingInstances request."""
-KOPS_TAG = "kops.k8s.io/instancegroup"
 _PROVIDER_ID = re.compile(
     r"aws://+(?:(?P<region>[a-z]+(?:-[a-z]+)+-\d+)[a-z0-9-]*/)?(?P<id>i-[0-9a-f]+)"
 )
@@ -74,27 +74,24 @@ async def _add_groups(aws: Aws, roles: Mapping[str, GroupRole], found: Discovery
     if others := sorted(set(ids).difference(*members.values())):
         found.notes.append(f"no Auto Scaling group in this account contains {abbreviate(others)}")
     entries: dict[str, dict[str, Any]] = {}
-    is_kops = False
+    notes: list[str] = []
     for asg in sorted(members):
         role, *other_roles = {roles[i] for i in members[asg]}
         if other_roles:
             found.notes.append(f"{asg} was omitted: it has both control plane nodes and workers")
             continue
         group = await groups.describe(aws, asg)
-        is_kops |= KOPS_TAG in group.tags
         name = sanitize_cluster_name(group.tags.get(KOPS_TAG) or group_name(group.tags, asg))
         if cluster := cluster_of(group.tags):
             found.sections["cluster"] = sanitize_cluster_name(cluster)
         name = f"{name[:58]}-{len(entries)}" if name in entries else name
         entries[name] = {"name": name, "role": role, "asg": asg}
+        entries[name] |= publisher_settings(group, role, notes)
         if role == "control-plane":
             balancers |= group.balancers
-            if KOPS_TAG in group.tags:  # its etcd volumes attach to one instance at a time
-                entries[name]["surge"] = False
     if entries:
         found.sections["groups"] = sorted(entries.values(), key=lambda entry: entry["role"])
-    if is_kops:
-        found.notes.append("docs/how-to/kops.md has the `publish` command for kOps")
+    found.notes.extend(dict.fromkeys(notes))
     return balancers
 
 

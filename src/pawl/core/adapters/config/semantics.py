@@ -313,11 +313,23 @@ def _group_problems(groups: list[Any]) -> Iterator[str]:
             earlier.append(group)
             yield from _terraform_problems(at, each)
             yield from _group_command_problems(at, group)
+            yield from _publisher_problems(at, group)
 
 
 def _machines_of(group: GroupConfig) -> object:
     terraform = group.terraform
     return group.asg or group.command or (terraform and (terraform.root, terraform.resource))
+
+
+def _publisher_problems(at: str, group: GroupConfig) -> Iterator[str]:
+    for name in (name for name in group.publishers if name != "publish"):
+        others = [other for other in group.publishers if other != name]
+        if group.terraform:
+            others.append("terraform")
+        if others:
+            yield f"{at}.{name}: `{others[0]}` also updates the template; remove one of them"
+        if not group.asg:
+            yield f"{at}.{name}: needs an Auto Scaling group; set `asg`"
 
 
 def _group_command_problems(at: str, group: GroupConfig) -> Iterator[str]:

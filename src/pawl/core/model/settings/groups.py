@@ -6,6 +6,7 @@ from typing import Literal
 
 from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.settings.add_ons import VERSION
+from pawl.core.model.settings.publishers import PublishCommand, PublisherConfig
 from pawl.core.model.settings.section import Seconds, Section
 from pawl.core.model.settings.terraform import TerraformConfig
 
@@ -76,9 +77,22 @@ class GroupConfig(Section, frozen=True, kw_only=True):
         return "asg" if self.asg else "terraform" if self.terraform else "command"
 
     @property
+    def publishers(self) -> dict[str, PublisherConfig]:
+        """Return the publishers by the name of their setting. A valid group has at most one."""
+        configured: dict[str, PublisherConfig | None] = {
+            "publish": PublishCommand(self.publish) if self.publish else None,
+        }
+        return {name: config for name, config in configured.items() if config is not None}
+
+    @property
+    def publisher(self) -> PublisherConfig | None:
+        """Return what updates the template, or None if Terraform or the operator does."""
+        return next(iter(self.publishers.values()), None)
+
+    @property
     def version_variable(self) -> str:
         """Return the Terraform variable that pawl sets for this group, or ""."""
-        return self.terraform.variable if self.terraform and not self.publish else ""
+        return self.terraform.variable if self.terraform and not self.publisher else ""
 
     def variables_for(self, version: str) -> dict[str, str]:
         """Return the Terraform variables that select a version. The version "" sets none."""
@@ -88,9 +102,11 @@ class GroupConfig(Section, frozen=True, kw_only=True):
 
     @property
     def publish_command(self) -> tuple[str, ...]:
-        """Return `publish`, or the equivalent of pawl's own Terraform applies, which a plan
-        records for approval. The result is empty if the operator updates the template."""
-        if self.publish or not self.terraform:
-            return self.publish
+        """Return `publish`, or the equivalent of what pawl does itself, which a plan records for
+        approval. The result is empty if the operator updates the template."""
+        if self.publisher:
+            return self.publisher.equivalent
+        if not self.terraform:
+            return ()
         variables = (f"-var={name}={value}" for name, value in self.variables_for(VERSION).items())
         return ("terraform", "apply", f"-target={self.terraform.resource}", *variables)

@@ -96,7 +96,7 @@ def _has_successor(action: RepairMachine, group: Group) -> bool:
 def _needs_manual_publish(ctx: Context, action: RepairMachine, group: Group) -> bool:
     """Return whether the operator has yet to change a template that pawl cannot publish."""
     config = next(g for g in ctx.ports.config.groups if g.name == action.group)
-    sets_version = bool(config.publish or config.version_variable)
+    sets_version = bool(config.publisher or config.version_variable)
     return not sets_version and not any(m.outdated for m in group.machines)
 
 
