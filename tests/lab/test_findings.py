@@ -170,7 +170,7 @@ def wait_for_plan(pawl: Pawl) -> dict[str, Any]:
 
 def test_clean_cluster_has_no_blockers(lab: Lab, pawl: Pawl) -> None:
     plan = wait_for_plan(pawl)
-    assert {f["severity"] for f in plan["findings"]} <= {"warning"}
+    assert {f["severity"] for f in plan["findings"]} <= {"warning", "info"}
     codes = {f["code"] for f in plan["findings"] if f["code"][:6] in ("PAWL-S", "PAWL-K")}
     assert codes <= {"PAWL-K011"}  # The lab's release is not the latest patch release.
     # The test host may have an old containerd and cgroup v1.

@@ -12,7 +12,7 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import KubeadmState
 from pawl.core.model.plan import Target
 from pawl.core.model.version import Version
-from pawl.core.planning import overview
+from pawl.core.planning import render
 from pawl.core.rules.etcd_tag import tag_change
 from pawl.simulator.cluster import SimCluster
 from support.sim.harness import build_plan, run_plan, virtual
@@ -75,7 +75,7 @@ async def test_renewal_finds_the_certificates_and_never_shortens_them(
     renewed = [c.subject for c in upgrade.changes or () if c.subject.endswith(".crt")]
     assert renewed == [f"cp-1:{path}"] * is_renewed
     expiry = iso_date(sim.world.now + max(days, 365) * 86_400.0)
-    assert f"the first one expires on {expiry} ({path} on cp-1)" in overview.text(upgrade)
+    assert f"the first one expires on {expiry} ({path} on cp-1)" in render.text(upgrade)
 
 
 @virtual

@@ -425,7 +425,7 @@ def test_partial_manual_upgrade_is_completed(servers: int) -> None:
             cluster.world.nodes[name].kubelet = "1.37.0"
         plan = build_plan(cluster, replace(FULL_UPGRADE, etcd=""))
         (reported,) = {f.severity.name for f in plan.findings if f.code == "PAWL-C004"}
-        assert reported == "WARNING"
+        assert reported == "INFO"
         result = await run_plan(cluster, plan)
         assert result.outcome == "done", result.why
 

@@ -393,7 +393,7 @@ async def test_release_notes_can_be_downloaded_read_and_acknowledged(
 async def test_advisory_note_can_be_read() -> None:
     d = await stage("1.31.4", **ONE_SERVER)
     d.settings["findings"] = {}
-    await d.pawl(f"plan --to {OLD} --etcd keep")
+    await d.pawl(f"plan --to {OLD} --etcd keep --details")
     (note, *_) = re.findall(rf"{Code.ADVISORY_NOTE} .*release note (\S+)", d.out)
     await d.pawl(printed_command(d.out, Code.ADVISORY_NOTE, "check changelog"))
     assert note in d.out

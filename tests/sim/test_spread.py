@@ -67,7 +67,7 @@ async def lost_spread(cluster: SimCluster, plan: Plan) -> list[str]:
 async def test_replicas_are_spread_again_one_at_a_time(workload: Deployment, workers: int) -> None:
     cluster = with_workloads(workload, workers=workers)
     before, plan = placement(cluster), plan_with_drain_forecast(cluster, REBOOT)
-    assert "After drains" in dict(key_facts(plan))
+    assert "After drains" in dict(key_facts(plan, details=True))
     assert await lost_spread(cluster, plan) == []
     assert placement(cluster) == before
     assert cluster.world.pods.lowest["web"] >= (workload.minimum or workload.replicas - 1)

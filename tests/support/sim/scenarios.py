@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
+from pawl.cli.commands.plan import format_plan
 from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
@@ -23,7 +24,7 @@ from pawl.core.model.facts.cluster import Certificate, ClusterState
 from pawl.core.model.kube import facts as inventory
 from pawl.core.model.plan import Plan, Target, encode
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
-from pawl.core.planning import overview, render
+from pawl.core.planning import render
 from pawl.core.planning.planner import plan as make_plan
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.report import markdown
@@ -76,7 +77,9 @@ class KillBefore:
 
 def plan_files(plan: Plan, name: str = "plan") -> Files:
     files = {f"{name}.json": encode(plan).decode(), f"{name}.txt": render.text(plan) + "\n"}
-    return files if plan.is_rollback else {**files, "overview.txt": overview.text(plan) + "\n"}
+    return (
+        files if plan.is_rollback else {**files, "overview.txt": format_plan(plan, "text") + "\n"}
+    )
 
 
 async def run_and_capture(cluster: SimCluster, plan: Plan, run: str = RUN, kill: str = "") -> str:

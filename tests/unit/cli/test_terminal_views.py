@@ -143,8 +143,9 @@ def test_overview_shows_the_impact_of_restarts_without_a_load_balancer() -> None
     assert re.search(r"Restart impact +clients that connect directly", overview.text(plan))
 
 
-def test_overview_announces_restarts_of_components_that_keep_their_version() -> None:
-    assert re.search("Restarts .* etcd 1×", overview.text(replace(PLAN, restarts={"etcd": 1})))
+def test_details_announce_restarts_of_components_that_keep_their_version() -> None:
+    plan = replace(PLAN, restarts={"etcd": 1})
+    assert re.search("restarts .* etcd 1×", format_plan(plan, "text", details=True))
 
 
 def test_last_cell_of_a_phase_wraps_within_its_column() -> None:

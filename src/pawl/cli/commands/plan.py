@@ -68,6 +68,9 @@ AllowUntested = Annotated[
 DefragmentEtcd = Annotated[
     bool, SWITCH, Parameter(help="Defragment the etcd members, one at a time.")
 ]
+Details = Annotated[
+    bool, SWITCH, Parameter(help="Also show every finding, step, diff, release note and checksum.")
+]
 
 
 def format_plan(plan: Plan, output: Output, *, details: bool = False) -> str:
@@ -80,7 +83,9 @@ def format_plan(plan: Plan, output: Output, *, details: bool = False) -> str:
         case "table":
             return "\n".join([*render.summary(plan), "", render.table(plan), ""])
         case _:
-            return render.text(plan) if details else overview.text(plan)
+            if details:
+                return render.text(plan)
+            return f"{overview.text(plan)}\n{overview.details_hint(plan)}"
 
 
 def refusal_code(refused: Refused) -> int:
@@ -99,9 +104,7 @@ def _style(line: str) -> str:
         return "yellow"
     if bare.startswith("Digest"):
         return "dim"
-    if line.startswith(("Plan ", "  PHASE ", "  STAGE ")) or (
-        line[:1].strip() and not line.endswith(".")
-    ):
+    if line.startswith(("Plan ", "  STAGE ")) or (line[:1].strip() and not line.endswith(".")):
         return "bold"
     return "green" if bare.startswith("rollback ") else ""
 
@@ -228,9 +231,7 @@ def plan(
         str, Parameter(help="The author's user name in the web UI. Defaults to the current user.")
     ] = "",
     out: Annotated[Path | None, Parameter(help="Also write the plan to this file as JSON.")] = None,
-    details: Annotated[
-        bool, SWITCH, Parameter(help="Also show every step, release note and checksum.")
-    ] = False,
+    details: Details = False,
     output: Annotated[Output, OUTPUT] = "text",
     config: ConfigFile = None,
 ) -> int:
@@ -307,8 +308,6 @@ def plan(
     if output == "markdown":
         return journal.exit_code(_print_runbook(new_plan, config, from_state))
     if print_plan(new_plan, output, details=details) and output in ("text", "table"):
-        if output == "text" and not details:
-            print("Add --details to see every step.")
         print(next_hint)
     return journal.exit_code()
 

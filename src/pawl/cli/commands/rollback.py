@@ -20,7 +20,7 @@ from pawl.app.runs.earlier_runs import unaccepted_failure
 from pawl.app.snapshots import etcd_restore
 from pawl.cli import exit_codes
 from pawl.cli.commands.etcd import print_restore
-from pawl.cli.commands.plan import Nodes, print_text
+from pawl.cli.commands.plan import Details, Nodes, format_plan, print_text
 from pawl.cli.commands.report import print_summary
 from pawl.cli.goal import parse_rollback
 from pawl.cli.identity import current_operator
@@ -32,7 +32,7 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code
 from pawl.core.model.plan import Plan, encode
-from pawl.core.planning import overview, render
+from pawl.core.planning import render
 from pawl.core.planning.rollback import manual_restore
 from pawl.core.report.verdict import describe_kind
 from pawl.output.artifact_progress import ProgressLines
@@ -52,6 +52,7 @@ async def rollback(
     restore: str = "",
     yes: Annotated[bool, Parameter(name=["--yes", "-y"], negative=())] = False,
     allow_data_loss: Annotated[bool, Parameter(negative=())] = False,
+    details: Details = False,
     probe: bool = True,
     output: Annotated[ProgressFormat, OUTPUT] = "table",
     config: ConfigFile = None,
@@ -134,7 +135,7 @@ async def rollback(
                 return exit_codes.BY_RESULT[failure.result]
             return journal.exit_code()
         if output != "json":
-            _print_preview(rollback_plan, selection.state)
+            _print_preview(rollback_plan, selection.state, details=details)
         elif not yes:
             print(encode(rollback_plan).decode().rstrip())
         if restore:
@@ -182,9 +183,9 @@ def _repair_question(plan: Plan) -> str:
     return f"Repair {plan.cluster}{risk}, and then roll back the rest, which may drain nodes?"
 
 
-def _print_preview(plan: Plan, state: ClusterState) -> None:
+def _print_preview(plan: Plan, state: ClusterState, *, details: bool) -> None:
     """Print a rollback plan and the resulting versions, which show what is not rolled back."""
-    print_text(overview.text(plan))
+    print_text(format_plan(plan, "text", details=details))
     lines = [
         "",
         f"Versions after this {describe_kind(plan)}:",

@@ -61,6 +61,7 @@ class Options:
     dry_run: Annotated[
         bool, SWITCH, Parameter(help="Print the plan and list its changes, without making any.")
     ] = False
+    details: plan_command.Details = False
     probe: Annotated[bool, Parameter(help="Measure the user impact, as in `pawl run`.")] = True
 
 
@@ -194,7 +195,7 @@ async def _reach(
         plan = await plan_command.plan_live(config, goal, journal)
     except Refused as refused:
         return plan_command.print_refusal(refused, "text", changes)
-    if not plan_command.print_plan(plan, "text"):
+    if not plan_command.print_plan(plan, "text", details=options.details):
         async with wiring.open_session(config, offline=True, fallback=journal) as session:
             skips = unreported_skips(session.journal, goal, plan)
             return journal.exit_code(_print_problems([*unaccepted_problems(session, goal), *skips]))

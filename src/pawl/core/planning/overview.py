@@ -3,8 +3,12 @@ checksum, is in `render.text`."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from itertools import groupby
 
+from msgspec.structs import replace
+
+from pawl.core.drain.planning.obstacles import RESOLUTIONS
 from pawl.core.model.actions import (
     ApplyCrds,
     Finalization,
@@ -13,14 +17,12 @@ from pawl.core.model.actions import (
     SpreadReplicas,
 )
 from pawl.core.model.actions.api_server import ApiServerAction
-from pawl.core.model.durations import format_duration
 from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.text import single_line
 from pawl.core.planning import render
 from pawl.core.planning.api_server_stops import DRAINED_RESTART_IMPACT
-from pawl.core.scheduling import predict
 
 ROLLBACK_METHODS = {
     "old-binary": "previous binaries",
@@ -34,33 +36,38 @@ ROLLBACK_METHODS = {
     "snapshot": "etcd restore",
 }
 """Maps the name of each rollback method (`RollbackPath.name`) to a short description."""
+_SIMPLE_ROLLBACKS = {"", *(ROLLBACK_METHODS[m] for m in ("old-binary", "old-nodes", "old-add-on"))}
 
 
 def text(plan: Plan) -> str:
-    """Return a plan's versions, duration, downtime, phases, approvals and findings."""
-    lines = [render.title(plan), "", *render.aligned(key_facts(plan), indent="  "), ""]
-    phases = [("PHASE", "STEPS", "TIME", "ROLLBACK"), *_phases(plan)]
-    if plan.is_rollback:
-        lines += render.aligned([row[:3] for row in phases], "  ")
+    """Return what the operator has to know or decide before approving a plan."""
+    lines = [render.title(plan), "", *render.aligned(key_facts(plan), indent="  ")]
+    if plan.is_rollback:  # An upgrade has a finding for them.
         lines += render.added_settings(plan)
-    else:
-        lines += render.aligned(phases, "  ")
     if approvals := render.approvals(plan):
         lines += ["", *approvals]
-    return "\n".join([*lines, *render.review_sections(plan), *render.skipped_checks(plan)])
+    shown = [replace(f, message=f.brief or f.message) for f in plan.findings if f.needs_attention]
+    return "\n".join([*lines, *render.review_sections(plan, shown), *render.skipped_checks(plan)])
+
+
+def details_hint(plan: Plan) -> str:
+    """Return the line that counts what `text` omits."""
+    omitted = counted(len(plan.steps), "step")
+    if count := sum(not found.needs_attention for found in plan.findings):
+        verb = "need" if count > 1 else "needs"
+        omitted += f" and {counted(count, 'finding')} that {verb} no action"
+    return f"Add --details to see {omitted}."
 
 
 def key_facts(plan: Plan, *, details: bool = False) -> list[tuple[str, str]]:
-    """Return the plan's figures as (label, value). `details` adds those that need no decision."""
+    """Return the plan's figures as (label, value). The label is "" if it is that of the previous
+    figure. `details` adds those that need no decision."""
     outages = [render.api_downtime(plan)] if plan.api_outages else []
     none = "no additional downtime expected" if plan.is_repair else "none expected"
     outages = [*outages, *render.client_downtime(plan)] or [none]
     facts = [("Duration", render.duration(plan))]
-    facts += (("" if i else "API downtime", line) for i, line in enumerate(outages))
-    predicted = (d for d in plan.downtime if d.is_predicted)
-    for i, (occasion, announced) in enumerate(groupby(predicted, lambda d: d.occasion)):
-        down = [f"{d.workload} (about {format_duration(d.seconds)})" for d in announced]
-        facts.append(("" if i else "App downtime", f"{abbreviate(down)}, {occasion}"))
+    facts += _labeled("API downtime", outages)
+    facts += _labeled("App downtime", render.application_downtime(plan))
     installs = [s.action for s in plan.steps if isinstance(s.action, InstallAddOn) and s.action.hop]
     for i, (due, group) in enumerate(groupby(installs, lambda a: f"{a.when} Kubernetes {a.hop}")):
         versions = ", ".join(f"{name_of(a.workload)} {a.new}" for a in group)
@@ -70,9 +77,9 @@ def key_facts(plan: Plan, *, details: bool = False) -> list[tuple[str, str]]:
         facts.append(("CRD updates", ", ".join(crds)))
     if plan.changes:
         facts.append(("Changes", render.change_count(plan)))
-    if plan.next_expiry:
+    if details and plan.next_expiry:
         facts.append(("Certificates", render.next_expiry(plan)))
-    if plan.restarts:
+    if details and plan.restarts:
         facts.append(("Restarts", f"per node, at most: {render.restart_counts(plan)}"))
     restarts = [s for s in plan.steps if s.phase == "control-plane" and _has_impact(s)]
     restarts.sort(key=lambda s: not isinstance(s.action, ApiServerAction))
@@ -85,35 +92,35 @@ def key_facts(plan: Plan, *, details: bool = False) -> list[tuple[str, str]]:
     }
     if nodes := {s.action.node for s in plan.steps} - {"", *undrained}:
         facts.append(("Drains", f"{counted(len(nodes), 'node')}, respecting PodDisruptionBudgets"))
-    if any(isinstance(s.action, SpreadReplicas) for s in plan.steps):
+    facts += _labeled("Workloads", _workload_changes(plan))
+    if details and any(isinstance(s.action, SpreadReplicas) for s in plan.steps):
         facts.append(("After drains", "replicas that end up on fewer nodes or zones move again"))
-    facts += (("" if i else "Concurrency", line) for i, line in enumerate(render.concurrency(plan)))
-    for i, load in enumerate(plan.probe_load if details else ()):
-        facts.append(("" if i else "Test traffic", single_line(load)))
-    facts += (("" if i else "Recorded", line) for i, line in enumerate(_recorded_versions(plan)))
+    facts += _labeled("Concurrency", render.concurrency(plan))
+    facts += _labeled("Test traffic", map(single_line, plan.probe_load if details else ()))
+    facts += _labeled("Rollback", _rollback_limits(plan))
+    facts += _labeled("Recorded", render.recorded_versions(plan))
     if readiness := render.rollback_readiness(plan):
         facts.append(("Readiness check", readiness))
-    relevant = sum(note.verdict != "does not apply" for note in plan.notes)
-    if relevant or (details and plan.notes):
+    if details and plan.notes:  # A note that needs a decision is a finding.
+        relevant = sum(note.verdict != "does not apply" for note in plan.notes)
         checked = f"{counted(len(plan.notes), 'urgent note')} checked"
         result = f"{relevant} to review" if relevant else "none relevant to this cluster"
         facts.append(("Release notes", f"{checked}; {result}"))
     return facts
 
 
-def _recorded_versions(plan: Plan) -> list[str]:
-    """Describe the values that a rollback takes from the record of its upgrade."""
-    if not (plan.origin and plan.origin.run and (previous := plan.target.previous)):
-        return []
-    lines = [f"the previous versions come from run {plan.origin.run}"]
-    for change in previous.add_ons:
-        if change.chart:
-            lines.append(f"{name_of(change.workload)} {change.previous} had chart {change.chart}")
-    for group, template in previous.templates.items():
-        if template.revision:
-            lines.append(f"group {group} had template revision {template.revision}")
-    if previous.kubelets:
-        lines.append(f"nodes with kubelet {', '.join(previous.kubelets)} are not changed")
+def _labeled(label: str, values: Iterable[str]) -> list[tuple[str, str]]:
+    return [("" if index else label, value) for index, value in enumerate(values)]
+
+
+def _workload_changes(plan: Plan) -> list[str]:
+    """Describe the changes that let the drains move workloads."""
+    lines = []
+    if plan.rolling_restarts:
+        lines.append(f"rolling restart of {abbreviate(plan.rolling_restarts)}")
+    for kind in dict.fromkeys(change.kind for change in plan.temporary_changes):
+        names = [change.workload for change in plan.temporary_changes if change.kind == kind]
+        lines.append(f"{RESOLUTIONS[kind]}: {abbreviate(names)}")
     return [single_line(line) for line in lines]
 
 
@@ -121,13 +128,13 @@ def _has_impact(step: Step) -> bool:
     return step.disruption not in ("", "none") or bool(step.risk)
 
 
-def _phases(plan: Plan) -> list[tuple[str, str, str, str]]:
-    when, rows = predict.schedule(plan.steps), []
-    for phase, group in groupby(plan.steps, key=lambda s: s.phase):
-        steps = list(group)
-        seconds = predict.busy_seconds(when[s.id] for s in steps)
-        rows.append((render.PHASES[phase], str(len(steps)), format_duration(seconds), _undo(steps)))
-    return rows
+def _rollback_limits(plan: Plan) -> list[str]:
+    """Describe the rollback of each phase that needs more than its previous versions."""
+    lines = []
+    for phase, steps in groupby(() if plan.is_rollback else plan.steps, key=lambda s: s.phase):
+        if (method := _undo(list(steps))) not in _SIMPLE_ROLLBACKS:
+            lines.append(f"{render.PHASES[phase].lower()}: {method}")
+    return list(dict.fromkeys(lines))
 
 
 def _undo(steps: list[Step]) -> str:
@@ -141,4 +148,4 @@ def _undo(steps: list[Step]) -> str:
             return f"{until}; then downgrade" if is_reversible else until
         if _has_impact(step) and not isinstance(step.action, Finalization | SpreadReplicas):
             methods[ROLLBACK_METHODS.get(step.rollback.name, step.rollback.name)] = None
-    return ", then ".join(methods) or "-"
+    return ", then ".join(methods)

@@ -36,18 +36,20 @@ def installed_releases(plan: Plan) -> set[tuple[str, str]]:
 def describe_path(plan: Plan, component: str, target: str) -> str:
     """Describe the releases that a component passes through, such as "3.6.8 -> 3.6.11 -> 3.7.0"."""
     running = plan.source.versions.get(component, ())
-    if set(running) <= {target}:  # It is down, or a repair has already changed it.
+    if set(running) <= {target}:  # It is down, or already at the target.
         running = tuple(sorted(_replaced_releases(plan, component) - {target})) or running
     passed = {version for name, version in installed_releases(plan) if name == component}
     # A stored plan is displayed before it is verified, so its versions may be invalid.
     valid = set(filter(None, map(parse_reported_version, passed)))
     between = sorted(valid - {*running, target}, key=Version.parse, reverse=plan.is_rollback)
+    if running == (target,) and not between:
+        return target
     return " -> ".join((", ".join(running) or "unknown", *between, target))
 
 
 def _replaced_releases(plan: Plan, component: str) -> set[str]:
-    """Return the releases that the rollback of the nodes replaces."""
-    if not plan.is_rollback or component == "etcd":
+    """Return the releases that the plan replaces on the nodes."""
+    if component == "etcd":
         return set()
     return {s.action.source for s in plan.steps if isinstance(s.action, UpgradeNode)}
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
+from msgspec.structs import replace
+
 from pawl.core.model.actions import STAGING_ACTIONS, InstallAddOn, ReplaceMachine, UpgradeAddOns
 from pawl.core.model.facts.add_ons import release_of
 from pawl.core.model.facts.cluster import ClusterState
@@ -38,10 +40,14 @@ def release_warnings(draft: Draft, state: ClusterState) -> Iterator[Finding]:
         if component == "etcd" and release == draft.target.etcd and not draft.is_rollback:
             problems = [p for p in problems if not p.never_target]  # PAWL-E011 reports those.
         if problems:
+            count = f"has {counted(len(problems), 'known problem')}"
             details = "; ".join(f"{p.fault} ({p.source})" for p in problems)
-            message = f"has {counted(len(problems), 'known problem')}: {details}."
             remedy = _remedy(component, version, problems, draft)
-            yield finding(Code.KNOWN_PROBLEM, f"{component} {release}", message, remedy)
+            found = finding(
+                Code.KNOWN_PROBLEM, f"{component} {release}", f"{count}: {details}.", remedy
+            )
+            # The problems of Kubernetes are quotations from the notes of its patch releases.
+            yield replace(found, brief=f"{count}.") if component == KUBERNETES else found
 
 
 def _installations(draft: Draft, state: ClusterState) -> Iterator[tuple[str, str, str]]:

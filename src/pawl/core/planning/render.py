@@ -124,6 +124,16 @@ def client_downtime(plan: Plan) -> list[str]:
     ]
 
 
+def application_downtime(plan: Plan) -> list[str]:
+    """Describe the predicted outages of applications, with one line per occasion."""
+    lines = []
+    predicted = (d for d in plan.downtime if d.is_predicted)
+    for occasion, announced in groupby(predicted, lambda d: d.occasion):
+        down = [f"{d.workload} (about {format_duration(d.seconds)})" for d in announced]
+        lines.append(f"{abbreviate(down)}, {occasion}")
+    return lines
+
+
 def title(plan: Plan) -> str:
     return f"Plan {plan.digest[:12]} for {plan.cluster}: {describe_target(plan)}"
 
@@ -155,9 +165,13 @@ def summary(plan: Plan) -> list[str]:
     if plan.api_outages:
         lines.append(f"API downtime: {api_downtime(plan)}.")
     lines += (f"API downtime {line}." for line in client_downtime(plan))
+    lines += (f"App downtime: {line}." for line in application_downtime(plan))
     lines += (f"Concurrency: {line}." for line in concurrency(plan))
     if plan.probe_load:
         lines.append(f"Test traffic: {single_line('; '.join(plan.probe_load))}.")
+    lines += (f"Recorded: {line}." for line in recorded_versions(plan))
+    if readiness := rollback_readiness(plan):
+        lines.append(f"Readiness check: {readiness}.")
     return lines + approvals(plan)
 
 
@@ -393,33 +407,54 @@ def maintenance(plan: Plan) -> list[str]:
     return lines + [f"reboot of {counted(n, 'host')}: {when}" for when, n in reboots.items()]
 
 
-def review_sections(plan: Plan) -> list[str]:
-    """Return the findings and temporary workload changes that an operator accepts by approving the
-    plan."""
+def review_sections(plan: Plan, shown: Sequence[Finding]) -> list[str]:
+    """Return the findings in `shown`, and the other things that an approval accepts."""
     lines = []
-    if plan.findings:
-        lines += ["", "Findings", *(f"  {line}" for line in findings(plan.findings))]
+    if shown:
+        lines += ["", "Findings", *(f"  {line}" for line in findings(shown))]
     if plan.kubespray_inventory and any(f.code == Code.KUBESPRAY_REVERTS for f in plan.findings):
         lines += ["", "Kubespray inventory (commit after the run)"]
         lines += [f"  {single_line(line)}" for line in plan.kubespray_inventory]
     if work := maintenance(plan):
         lines += ["", "Node maintenance", *(f"  {line}" for line in work)]
+    if overrides := pace_overrides(plan):
+        lines += ["", f"Custom eviction pace: {', '.join(overrides)} (policy.pace)"]
+    return lines
+
+
+def _workload_changes(plan: Plan) -> list[str]:
+    lines = []
     if plan.rolling_restarts:
         lines += ["", "Rolling restarts (instead of evictions)"]
         lines += [f"  {workload}" for workload in plan.rolling_restarts]
     if plan.temporary_changes:
         lines += ["", "Temporary changes (reverted after the pods have moved)"]
         lines += [f"  {x.workload}: {RESOLUTIONS[x.kind]}" for x in plan.temporary_changes]
-    if overrides := pace_overrides(plan):
-        lines += ["", f"Custom eviction pace: {', '.join(overrides)} (policy.pace)"]
     return lines
+
+
+def recorded_versions(plan: Plan) -> list[str]:
+    """Describe the values that a rollback takes from the record of its upgrade."""
+    if not (plan.origin and plan.origin.run and (previous := plan.target.previous)):
+        return []
+    lines = [f"the previous versions come from run {plan.origin.run}"]
+    for change in previous.add_ons:
+        if change.chart:
+            lines.append(f"{name_of(change.workload)} {change.previous} had chart {change.chart}")
+    for group, template in previous.templates.items():
+        if template.revision:
+            lines.append(f"group {group} had template revision {template.revision}")
+    if previous.kubelets:
+        lines.append(f"nodes with kubelet {', '.join(previous.kubelets)} are not changed")
+    return [single_line(line) for line in lines]
 
 
 def rollback_readiness(plan: Plan) -> str | None:
     """Return the readiness check's result. Only the rollback of a finalized upgrade has one."""
     if not (plan.origin and plan.origin.from_minor):
         return None
-    count = sum(not (f.has(Trait.ROLLBACK_EFFECT) or f.has(Trait.WORKLOAD)) for f in plan.findings)
+    relevant = (f for f in plan.findings if f.needs_attention)
+    count = sum(not (f.has(Trait.ROLLBACK_EFFECT) or f.has(Trait.WORKLOAD)) for f in relevant)
     found = counted(count, "finding")
     if any(isinstance(s.action, CheckRollbackReadiness) and s.action.rehearse for s in plan.steps):
         return f"{found}; the rehearsal runs before the API servers change"
@@ -429,7 +464,7 @@ def rollback_readiness(plan: Plan) -> str | None:
 
 
 def skipped_checks(plan: Plan) -> list[str]:
-    return [line for s in plan.skipped_checks for line in ("", str(s))]
+    return ["", *map(str, plan.skipped_checks)] if plan.skipped_checks else []
 
 
 def text(plan: Plan) -> str:
@@ -437,7 +472,8 @@ def text(plan: Plan) -> str:
     lines = summary(plan)
     if sources := prediction_sources(plan):
         lines += [sources]
-    lines += review_sections(plan)
+    lines += review_sections(plan, plan.findings)
+    lines += _workload_changes(plan)
     if plan.changes:
         lines += ["", "Changes to objects and files", *(f"  {line}" for line in diffs(plan))]
     if plan.notes:

@@ -50,7 +50,7 @@ def incident_findings(plan: Plan, state: ClusterState, config: Config) -> Iterat
                 found if found.has(Trait.WAIVABLE) else replace(found, code=Code.WOULD_NOT_RESTART)
             )
         else:
-            yield replace(found, severity=Severity.WARNING)
+            yield replace(found, severity=Severity.WARNING) if found.is_blocking else found
 
 
 def _visible_part(host: Host, is_changed: bool) -> Host:

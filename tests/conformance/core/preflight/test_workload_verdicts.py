@@ -278,7 +278,7 @@ def database(members: int) -> list[Object]:
 @pytest.mark.parametrize(
     ("objects", "expected"),
     [
-        ([*deployment("RollingUpdate"), blocking_pdb(1)], "warning"),
+        ([*deployment("RollingUpdate"), blocking_pdb(1)], "info"),
         ([*deployment("Recreate"), blocking_pdb(1)], "blocker"),
         (database(2), "warning"),
         (database(1), "blocker"),

@@ -107,8 +107,8 @@ ALL = {"min_available": "3"}
 @pytest.mark.parametrize(
     ("given", "severity", "message", "temporary_changes"),
     [
-        (facts(ALL), "warning", "a rolling restart", ()),
-        (facts({"max_unavailable": "0"}), "warning", "a rolling restart", ()),
+        (facts(ALL), "info", "a rolling restart", ()),
+        (facts({"max_unavailable": "0"}), "info", "a rolling restart", ()),
         (facts(ALL, max_unavailable="1"), "blocker", "stop 1 of 3 pods first", ()),
         (facts({"max_unavailable": "0"}, max_surge="0"), "blocker", "Set maxUnavailable: 1", ()),
         (facts(ALL, strategy="Recreate", claims=("data",)), "blocker", "run more replicas", ()),

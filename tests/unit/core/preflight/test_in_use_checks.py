@@ -272,7 +272,7 @@ def test_urgent_note_blocks_until_acknowledged() -> None:
 
 def test_advisory_note_is_a_warning() -> None:
     (note,) = found(None, notes=(replace(URGENT, advisory="dashboards"),))
-    assert (note.code, note.severity) == ("PAWL-K006", W)
+    assert (note.code, note.severity) == ("PAWL-K006", "info")
 
 
 def test_note_is_not_reported_when_a_check_reports_the_same_cause() -> None:

@@ -195,7 +195,7 @@ ETCD_REPLACE = replacing(TARGET, "etcd")
 CP_REPLACE = replacing(TARGET, "control-plane")
 
 
-B, W = Severity.BLOCKER, Severity.WARNING
+B, W, INFO = Severity.BLOCKER, Severity.WARNING, Severity.INFO
 NAME = Setting(name="--name", value="a")
 MOVED_ETCD = Installed(component="etcd", settings=EtcdSettings(member_dir="/new/member"))
 NAME_VARIABLE = replace(NAME, source="environment")
@@ -276,7 +276,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("E015", B, two_clusters, TARGET),
     ("E016", B, member(host="stranger"), TARGET),
     ("E018", W, sized(members=4), TARGET),
-    ("E019", W, lambda: stopped_mid_upgrade("etcd", "etcd-2", ("3.5.33", "3.6.14")), TARGET),
+    ("E019", INFO, lambda: stopped_mid_upgrade("etcd", "etcd-2", ("3.5.33", "3.6.14")), TARGET),
     ("E020", B, member(version="3.3.27"), TARGET),
     ("E023", W, member(version="3.6.14"), Target(kubernetes="1.37.0")),
     ("G007", B, sized(members=1), ETCD_REPLACE),
@@ -284,15 +284,15 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("C002", B, drained, TARGET),
     ("C002", W, sized(control_planes=2), TARGET),
     ("C003", W, sized(control_planes=1), TARGET),
-    ("C004", W, skew_violation, TARGET),
-    ("C004", W, node(kube_proxy="1.32.0"), TARGET),
+    ("C004", INFO, skew_violation, TARGET),
+    ("C004", INFO, node(kube_proxy="1.32.0"), TARGET),
     ("C004", B, skew_violation, replace(TARGET, only=("nodes",))),
     ("C005", W, sized(), replace(TARGET, two_step=False)),
     ("C005", W, sized(kubernetes="1.29.0"), Target(kubernetes="1.30.0")),
     ("C007", B, unhealthy_controller, TARGET),
     (
         "C008",
-        W,
+        INFO,
         lambda: stopped_mid_upgrade("kube-apiserver", "cp-1", ("1.36.0", "1.37.0")),
         replace(TARGET, only=("control-plane",)),
     ),
@@ -392,7 +392,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H004", B, host("etcd-1", disk_free={"/": 1_000_000}), TARGET),
     ("H005", B, host("cp-1", clock_offset=-4.0), TARGET),
     ("H006", W, host("cp-1", clock_offset=None), TARGET),
-    ("H007", W, with_component("etcd-1", "etcd", selected_version="3.6.14"), TARGET),
+    ("H007", INFO, with_component("etcd-1", "etcd", selected_version="3.6.14"), TARGET),
     ("H010", W, host("worker-1", epoch=3_000_000_000), TARGET),
     ("H017", W, with_component("cp-1", "kube-scheduler", pod=True, flags=("--v=4",)), TARGET),
     ("H018", B, with_component("cp-1", "kube-scheduler", pod=True, selected_version=""), TARGET),
@@ -402,7 +402,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H032", B, lambda: cluster(kubernetes="1.23.17"), TARGET),
     ("H033", W, cluster_with(add_ons=(FROZEN_PROXY,)), TARGET),
     ("H030", W, host("worker-1", missing_tools=("crictl",)), TARGET),
-    ("C022", W, cluster_with(add_ons=(NEWER_COREDNS,)), TARGET),
+    ("C022", INFO, cluster_with(add_ons=(NEWER_COREDNS,)), TARGET),
     ("H060", B, host("worker-1", boot_problems=(MASKED,)), TARGET),
     ("H061", B, host("worker-1", awaits_reboot=None), Target(reboot="if-required")),
     ("H061", W, host("worker-1", awaits_reboot=None), replace(TARGET, reboot="if-required")),
@@ -415,8 +415,8 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H012", W, with_component("etcd-1", "etcd", binary_sha256="f" * 64), TARGET),
     ("N001", B, node(ready=False), TARGET),
     ("N001", W, node(ready=False), replace(TARGET, only=("etcd",))),
-    ("N002", W, node(unschedulable=True, cordoned_by="kubectl"), TARGET),
-    ("N003", W, node(unschedulable=True, cordoned_by="pawl:r1", ready=False), TARGET),
+    ("N002", INFO, node(unschedulable=True, cordoned_by="kubectl"), TARGET),
+    ("N003", INFO, node(unschedulable=True, cordoned_by="pawl:r1", ready=False), TARGET),
     ("N004", W, node(conditions=("DiskPressure",)), TARGET),
     ("N005", B, node(kubelet=None), TARGET),
     ("N007", W, sized(workers=1), TARGET),
@@ -638,7 +638,7 @@ LONG = "--shutdown-delay-duration=40s"
         ),
         ({}, "health", "has no --shutdown-delay", "=40s, .*, terminationGracePeriodSeconds: 70"),
         ({"grace": 30.0}, "health", "has no --shutdown-delay", "^Set --shutdown-delay-duration=40"),
-        ({"flags": (LONG,)}, "health", "is killed 30 s after", "the plan sets it"),
+        ({"flags": (LONG,)}, "health", "is killed 30 s after", "The plan sets it"),
         ({"flags": (LONG,), "grace": 41.0}, "health", "is killed 41 s", "^Set termination.*: 70"),
         ({"flags": (LONG,), "grace": 45.0}, "health", "", ""),
         ({"flags": (LONG,), "pod": False}, "health", "", ""),

@@ -41,7 +41,8 @@ class Obstacle(Finding, frozen=True, kw_only=True):
     Attributes:
         about: The pod, PDB, volume or webhook concerned. Defaults to the workload.
         subject: Its displayed name. Defaults to the workload.
-        severity: Defaults to the severity in the catalog, which is also its upper limit.
+        severity: Defaults to the severity in the catalog, which is also its upper limit. It is
+            info if the plan resolves the problem and leaves no remedy to the operator.
         blocks_forever: Whether the problem would block `kubectl drain` forever.
         resolution: How the plan resolves the problem, or "" if it does not. Its description is
             added to the remedy.
@@ -72,6 +73,8 @@ class Obstacle(Finding, frozen=True, kw_only=True):
         if self.resolution in BY_OPERATOR:
             remedy = f"During the drain, {RESOLUTIONS[self.resolution]}. {OPERATOR_REMEDY}"
         elif self.resolution:
+            if not (self.remedy or self.downtime):
+                force_setattr(self, "severity", Severity.INFO)
             prefix = f"The plan resolves it: {RESOLUTIONS[self.resolution]}. "
             remedy = prefix + remedy.removeprefix(prefix)  # `replace` calls this method again.
         force_setattr(self, "remedy", remedy)

@@ -401,6 +401,7 @@ def node_bound_obstacles(
                 remedy="Notify its users, or run a replica on another node."
                 if is_down
                 else "No action is needed: its pods on other nodes keep serving.",
+                severity=Severity.WARNING if is_down else Severity.INFO,
                 downtime="node-bound" if is_down else None,
                 nodes=tuple(nodes),
             )

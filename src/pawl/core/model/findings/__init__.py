@@ -83,6 +83,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
         uid: The object's UID, if a waiver must not extend to another object with the same name.
         about: The fields of `subject`, for findings that pawl merges, locates or tracks.
         location: The fields of `where`, for findings about the configuration of a host.
+        brief: A shorter message for the summary of a plan, if `message` has long quotations.
     """
 
     code: str
@@ -96,12 +97,15 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
     uid: str = ""
     about: Subject = Subject()
     location: Location | msgspec.UnsetType = msgspec.UNSET
+    brief: str | msgspec.UnsetType = msgspec.UNSET
 
     def __post_init__(self) -> None:
         """Escape control characters in the finding's text fields, because they contain untrusted
         names and text from cluster objects."""
         for name in ("subject", "message", "remedy", "where"):
             force_setattr(self, name, single_line(getattr(self, name)))
+        if self.brief:
+            force_setattr(self, "brief", single_line(self.brief))
         force_setattr(self, "code", str(self.code))  # The same type as in a stored plan.
 
     def has(self, trait: Trait) -> bool:
@@ -110,6 +114,11 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
     @property
     def is_blocking(self) -> bool:
         return self.severity is Severity.BLOCKER and not self.waived
+
+    @property
+    def needs_attention(self) -> bool:
+        """Whether the operator has to act or decide. A waived blocker is an accepted risk."""
+        return self.severity is not Severity.INFO
 
     @property
     def effective_severity(self) -> Severity:
@@ -136,14 +145,16 @@ def finding(
     remedy: str | None = None,
     *,
     warn: bool = False,
+    resolved: bool = False,
     minor: str = "",
     where: Location | str = "",
 ) -> Finding:
     """Create a finding with the severity and, by default, the remedy from the catalog. `warn`
-    lowers a blocker to a warning."""
+    lowers a blocker to a warning. `resolved` lowers it to info, because the plan fixes it."""
+    severity = Severity.WARNING if warn else code.severity
     return Finding(
         code=code,
-        severity=Severity.WARNING if warn else code.severity,
+        severity=Severity.INFO if resolved else severity,
         subject=str(subject),
         about=subject if isinstance(subject, Subject) else Subject(),
         message=message,

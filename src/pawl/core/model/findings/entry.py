@@ -11,7 +11,8 @@ from typing import NamedTuple, Self
 
 class Severity(enum.StrEnum):
     """The severity of a finding. A blocker prevents pawl from creating a plan. A warning is
-    displayed, and the operator accepts it by approving the plan."""
+    displayed, and the operator accepts it by approving the plan. Info needs no decision or action,
+    and announces no downtime or loss, so a plan only counts it by default."""
 
     INFO = "info"
     WARNING = "warning"

@@ -11,7 +11,7 @@ from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules import graceful_stop
 
-BY_PLAN = "No action is required: the plan sets it during the first restart"
+BY_PLAN = "The plan sets it during the first restart"
 
 
 @check(Exempt.CAN_WAIT)

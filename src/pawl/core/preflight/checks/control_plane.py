@@ -43,7 +43,7 @@ def servers_ready(facts: Facts) -> Iterator[Finding]:
                 if blocks
                 else "was left out of service by an interrupted upgrade step.",
                 interrupted.END_FIRST if blocks else interrupted.RESUMED_BY_PLAN,
-                warn=not blocks,
+                resolved=not blocks,
             )
         elif not found.is_reliable or a.version is None:
             yield finding(
@@ -119,7 +119,7 @@ def balanced(facts: Facts) -> Iterator[Finding]:
 def skew_now(facts: Facts) -> Iterator[Finding]:
     """Report existing violations of the version skew policy.
 
-    If the plan resolves all violations, they are only warnings, because completing a partial
+    If the plan resolves all violations, they need no action, because completing a partial
     upgrade is the fix.
     """
     resolved = not skew.skew_violations(_upgraded(facts))
@@ -131,7 +131,7 @@ def skew_now(facts: Facts) -> Iterator[Finding]:
             "No action is required: this plan resolves the violation."
             if resolved
             else skew_remedy(facts.state),
-            warn=resolved,
+            resolved=resolved,
         )
 
 
@@ -249,7 +249,7 @@ def controllers(facts: Facts) -> Iterator[Finding]:
                 subject,
                 "was left stopped by an interrupted upgrade step.",
                 interrupted.RESUMED_BY_PLAN,
-                warn=True,
+                resolved=True,
             )
         elif found.works and installed.pod and not installed.selected_version:
             continue  # H018 reports why the version is unknown.

@@ -243,7 +243,7 @@ def dropped(facts: Facts) -> Iterator[Finding]:
                     Code.ETCD_FLAG_REJECTED,
                     f"etcd on {host.name}",
                     f"{flags.name_of(flag)} was removed in etcd {row.since}.",
-                    f"No action is required: the upgrade replaces it with {replacement}. If "
+                    f"The upgrade replaces it with {replacement}. If "
                     "another tool manages this file, make the same change there.",
                     warn=True,
                     where=facts.flags_at(host.name, "etcd"),
