@@ -114,4 +114,3 @@ nav:
       - project/lab.md
       - project/fault-campaign.md
       - project/extending.md
-      - project/release-tables.md

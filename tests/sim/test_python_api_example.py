@@ -35,7 +35,7 @@ def test_examples_run_together_and_print_the_documented_output(
 def test_public_names_are_documented_and_differ_from_submodule_names() -> None:
     """Importing a submodule with the same name would shadow the function."""
     for name in pawl.__all__:
-        assert name == "__version__" or f"{name}" in PAGE
+        assert name == "__version__" or re.search(rf"`(await |pawl\.)?{name}[`(]", PAGE), name
         assert getattr(pawl, name)
     submodules = {p.name.removesuffix(".py") for p in Path(pawl.__file__).parent.iterdir()}
     assert submodules.isdisjoint(pawl.__all__)

@@ -25,8 +25,8 @@ _REVIEWED = {
     120788: "scripts that run `kubeadm upgrade plan --config`, which pawl does not use",
     121305: "users of kubeadm's admin.conf, which keeps its administrator permissions",
 }
-"""Maps the pull request number of each manually reviewed release note, from Kubernetes 1.25 onward,
-to the audience that it concerns."""
+"""Maps the pull request number of a release note, from Kubernetes 1.25 onward, to the audience that
+it concerns. The rows are model-labelled."""
 
 _FOR_DEVELOPERS = re.compile(
     r"\W*(?:client-go|k8s\.io/[\w./-]+)`?:"

@@ -1,9 +1,9 @@
 """Classify a release note by its heading and text.
 
 Most removals are listed under "Other (Cleanup or Flake)", and many breaking changes under "Bug or
-Regression", "Feature" or "API Change". Both are therefore detected by keyword in every section. The
-matches for Kubernetes 1.16 to 1.37 were reviewed manually. In the notes of 1.31 and 1.35, the
-keywords found 19 of 25 such notes, and about one match in seven was harmless.
+Regression", "Feature" or "API Change". Both are therefore detected by keyword in every section.
+In the notes of 1.31 and 1.35, the keywords found 19 of 25 model-labelled notes of these kinds,
+and about one match in seven was harmless.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Handwritten rules that decide whether specific urgent or breaking release notes apply.
+"""Rules that decide whether specific urgent or breaking release notes apply.
 
 The generic evaluation never dismisses such a note for lack of evidence, because the note may affect
-more than the flags that it mentions. Each rule here is based on a manual review of one note and is
+more than the flags that it mentions. Each rule here is a model's reading of one note, and is
 registered under its pull request number. If the required facts are unavailable, a rule returns
 None, and the note falls back to the generic evaluation and requires manual review.
 """
@@ -44,8 +44,8 @@ TRUSTED = (
 
 
 def decide(item: ReleaseNote, facts: Facts) -> Decision | None:
-    """Return whether this release note applies to the cluster according to its handwritten rule, or
-    None if no rule can decide."""
+    """Return whether this release note applies to the cluster according to its rule, or None if
+    no rule can decide."""
     for pr in item.prs:
         if rule := RULES.get(pr):
             return rule(facts)

@@ -2,5 +2,5 @@
 
 The rows module defines the row types, store loads the tables lazily, corrections validates user
 overrides, and queries provides the lookups. This package never accesses a cluster. See
-docs/project/release-tables.md.
+docs/how-to/release-data.md.
 """

@@ -51,7 +51,7 @@ def decode_corrections(data: object, where: str) -> Corrections:
         decoded = msgspec.convert(data if data is not None else {}, type=Corrections)
     except msgspec.ValidationError as error:
         raise ConfigError(
-            where, [f"{error}; see docs/project/release-tables.md, Corrections"]
+            where, [f"{error}; see docs/how-to/release-data.md, Corrections"]
         ) from error
     problems = [
         *_invalid_fields(msgspec.to_builtins(decoded), "$"),

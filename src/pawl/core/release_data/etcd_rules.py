@@ -1,7 +1,7 @@
 """Row types for the etcd upgrade rules in the release data. `pawl.core.rules.etcd` applies the
 rules.
 
-The rules are maintained by hand in `data/etcd_rules.json`. Every row cites its source.
+The rules in `data/etcd_rules.json` are model-labelled. Every row cites its source.
 """
 
 from __future__ import annotations

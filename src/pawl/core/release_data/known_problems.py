@@ -1,6 +1,6 @@
 """The known problems of the releases that pawl installs.
 
-`data/known_problems.json` is maintained by hand. `data/regressions.json` has the same format, and
+`data/known_problems.json` is model-labelled. `data/regressions.json` has the same format, and
 is generated from the notes of Kubernetes' patch releases. Every row cites its source.
 """
 

@@ -1,7 +1,7 @@
 """Row types of the release data tables.
 
 Minor versions are strings such as "1.25", and "" means "not yet" or "unknown".
-docs/project/release-tables.md describes the contents, derivation and limits of each table.
+docs/how-to/release-data.md describes the contents, derivation and limits of each table.
 """
 
 from __future__ import annotations

@@ -180,7 +180,7 @@ def test_failed_metric_check_makes_the_verdict_inconclusive() -> None:
     report = model.build(PLAN, [*run(), kept], _measured(before=5.0, during=5.0).measured)
     assert report.verdict.ok is None
     assert "A metric check failed: http 5xx of shop/web is 5 %." in report.verdict.summary
-    assert "stayed within the targets" not in report.verdict.summary
+    assert "all targets were met" not in report.verdict.summary
 
 
 def latency_ok(*slow: float, baseline_outlier: float = 20.0, requests: int = 2000) -> bool | None:

@@ -53,7 +53,7 @@ def sanitize_cluster_name(cluster: str) -> str:
 class FindingsConfig(Section, frozen=True, kw_only=True):
     """Checks that `pawl plan` runs in addition to inspecting the live cluster state. All checks are
     enabled by default, and every plan lists the disabled checks. `waivers`, `corrections` and
-    `addons` are file paths (see docs/reference/findings.md, docs/project/release-tables.md and
+    `addons` are file paths (see docs/reference/findings.md, docs/how-to/release-data.md and
     docs/how-to/inventory.md). A missing waivers file is treated as empty."""
 
     skip: tuple[Literal["scan", "hosts", "binaries", "changelog", "inventory"], ...] = ()
