@@ -17,6 +17,7 @@ import httpx2
 from moto.server import ThreadedMotoServer
 
 from lab.immutable import moto_patches
+from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.ports.groups import Gate
 from pawl.infra.aws.api import BotoClient
@@ -126,7 +127,7 @@ class Account:
         }
         return {"MixedInstancesPolicy": {"LaunchTemplate": mixed}}
 
-    def driver(self, name: str, balancer: str = "") -> AsgDriver:
+    def driver(self, name: str, role: GroupRole = "worker") -> AsgDriver:
         async def publish(version: str, gate: Gate) -> None:
             await gate()
             number = self.ec2.create_launch_template_version(
@@ -137,8 +138,8 @@ class Account:
                 arguments = self._launch_arguments(number)
                 self.scaling.update_auto_scaling_group(AutoScalingGroupName=name, **arguments)
 
-        config = GroupConfig(name=name, role="control-plane" if balancer else "worker", asg=name)
-        return AsgDriver(config, self.aws, publish, balancer)
+        config = GroupConfig(name=name, role=role, asg=name)
+        return AsgDriver(config, self.aws, publish)
 
     def group(self, name: str) -> dict[str, Any]:
         response = self.scaling.describe_auto_scaling_groups(AutoScalingGroupNames=[name])

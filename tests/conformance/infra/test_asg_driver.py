@@ -35,14 +35,34 @@ async def test_restore_resumes_only_the_processes_that_pawl_suspended(account: A
     account.scaling.suspend_processes(**API, ScalingProcesses=["AZRebalance"])
     account.scaling.update_auto_scaling_group(**API, HealthCheckType="ELB")
     account.scaling.attach_load_balancers(**API, LoadBalancerNames=["api"])
-    driver = account.driver("api", balancer="api")
+    driver = account.driver("api", "control-plane")
     settings = (await driver.describe()).settings
     await driver.hold()
-    assert suspended(account) == {*INTERFERING_PROCESSES, "HealthCheck", "AddToLoadBalancer"}
+    assert suspended(account) == {*INTERFERING_PROCESSES, "HealthCheck"}
     account.scaling.suspend_processes(**API, ScalingProcesses=["Launch"])
+    account.scaling.suspend_processes(**API, ScalingProcesses=["AddToLoadBalancer"])  # as 0.5 did
     await driver.restore(settings, 4)
     assert suspended(account) == {"AZRebalance", "Launch"}
     assert account.group("api")["Tags"] == []
+
+
+@pytest.mark.parametrize("kind", ["aws-elb", "aws-nlb"])
+async def test_instance_leaves_and_rejoins_a_load_balancer(account: Account, kind: str) -> None:
+    name, driver = attach(account, kind), account.driver("api")
+    group = await driver.describe()
+    assert [(b.name, b.kind) for b in group.balancers] == [(name, kind)]
+    assert {m.zone for m in group.machines} == {f"{REGION}a"}
+    first, *others = (m.id for m in group.machines)
+    await driver.deregister(name, first, checkpoint)
+    assert {i for i, state in (await driver.targets(name)).items() if state == "up"} == {*others}
+    await driver.register(name, first)
+    assert await driver.targets(name) == dict.fromkeys((first, *others), "up")
+
+
+async def test_target_group_without_a_load_balancer_is_ignored(account: Account) -> None:
+    arns = [account.target_group]
+    account.scaling.attach_load_balancer_target_groups(**API, TargetGroupARNs=arns)
+    assert (await account.driver("api").describe()).balancers == ()
 
 
 async def test_forged_input_cannot_terminate_other_instances(account: Account) -> None:
@@ -74,8 +94,8 @@ async def test_group_settings_are_reported(
     assert await problem_kinds(account) == kinds
 
 
-@pytest.mark.parametrize("kind", ["aws-elb", "aws-nlb"])
-async def test_groups_and_load_balancer_are_discovered(account: Account, kind: str) -> None:
+def attach(account: Account, kind: str) -> str:
+    """Attach the group `api` to a load balancer of this kind, and return its name."""
     name = "api" if kind == "aws-elb" else account.target_group
     if kind == "aws-elb":
         account.scaling.attach_load_balancers(**API, LoadBalancerNames=[name])
@@ -89,6 +109,12 @@ async def test_groups_and_load_balancer_are_discovered(account: Account, kind: s
             DefaultActions=[{"Type": "forward", "TargetGroupArn": name}],
         )
         account.scaling.attach_load_balancer_target_groups(**API, TargetGroupARNs=[name])
+    return str(name)
+
+
+@pytest.mark.parametrize("kind", ["aws-elb", "aws-nlb"])
+async def test_groups_and_load_balancer_are_discovered(account: Account, kind: str) -> None:
+    name = attach(account, kind)
     nodes: dict[str, Any] = {
         f"aws:///{REGION}a/{instance['InstanceId']}": role
         for group, role in (("api", "control-plane"), ("web", "worker"))

@@ -9,6 +9,7 @@ termination of an instance. An instance's ID is its host name.
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Any
@@ -16,7 +17,7 @@ from typing import Any
 import msgspec
 
 from pawl.core.adapters.hosts.inventory import Inventory
-from pawl.core.model.errors import PawlError
+from pawl.core.model.errors import PawlError, Unreachable
 from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Unread
 from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
@@ -56,6 +57,40 @@ class Target:
 
 
 @dataclass
+class SimTargetGroup:
+    """A target group other than the API's, such as that of an ingress controller."""
+
+    registered: dict[str, float] = field(default_factory=dict)
+    deregistered: dict[str, float] = field(default_factory=dict)
+    """The time of each target's last registration or deregistration."""
+    delay: float = DELAY
+    failing: set[str] = field(default_factory=set)
+    """The instances that fail the health check."""
+    local: str = ""
+    """The Deployment that must have a pod on a healthy target (`externalTrafficPolicy: Local`)."""
+
+    def state(self, world: World, name: str) -> str:
+        """Return the target's TargetHealth.State, or "" if it is not listed."""
+        if name in self.deregistered:
+            return "draining" if world.now < self.deregistered[name] + self.delay else ""
+        if world.now < self.registered[name] + REGISTRATION_LAG_SECONDS:
+            return "initial"
+        return "healthy" if self.passes(world, name) else "unhealthy"
+
+    def passes(self, world: World, name: str) -> bool:
+        runs = world.runs(name, "kubelet") or world.api_ready(name)
+        for deployment in (d for d in world.pods.deployments if d.name == self.local):
+            runs = runs and any(p.node == name for p in world.pods.pods_of(deployment))
+        return runs and name not in self.failing
+
+    def receives(self, world: World, name: str) -> bool:
+        """Return whether the target gets new connections."""
+        until = self.deregistered.get(name, world.now) + DEREGISTRATION_LAG_SECONDS
+        since = self.registered.get(name, world.now) + REGISTRATION_LAG_SECONDS
+        return since <= world.now < until and self.passes(world, name)
+
+
+@dataclass
 class SimAsg:
     """The settings that an Auto Scaling group adds to the simulator's group of the same name."""
 
@@ -73,6 +108,8 @@ class SimAsg:
     pending: set[str] = field(default_factory=set)
     refresh: str = ""
     """The status of the group's most recent instance refresh, if any."""
+    zones: dict[str, str] = field(default_factory=dict)
+    """The zone of each instance that the group has ever had. It is empty for a single zone."""
 
 
 class SimAws:
@@ -88,6 +125,9 @@ class SimAws:
         self.keeps_clients = False
         """Whether the load balancer preserves client IP addresses."""
         self.targets = {name: Target() for name in world.balancer}
+        self.health_check = "HTTPS"
+        """The protocol of the API's health check. Only HTTPS requests /readyz."""
+        self.target_groups: dict[str, SimTargetGroup] = {}
         self.groups = {
             "api": SimAsg(len(world.balancer), targets=(ARN,)),
             "web": SimAsg(len(world.nodes)),
@@ -100,6 +140,29 @@ class SimAws:
     def of(self, process: PawlProcess) -> _Caller:
         """Return an AWS API client for one pawl process."""
         return _Caller(self, process)
+
+    def attach(self, name: str, group: str) -> SimTargetGroup:
+        """Attach a group and its instances to another target group."""
+        arn = ARN.replace("/api/", f"/{name}/")
+        self.groups[group].targets += (arn,)
+        since = self.world.now - REGISTRATION_LAG_SECONDS
+        instances = dict.fromkeys(self.world.groups[group].revisions, since)
+        self.target_groups[arn] = SimTargetGroup(instances)
+        return self.target_groups[arn]
+
+    def spread(self, group: str, zones: str, seed: int) -> None:
+        """Distribute a group evenly over these zones. `seed` decides the ties of later launches."""
+        self._random.seed(seed)
+        for number, name in enumerate(self.world.groups[group].revisions):
+            self.groups[group].zones[name] = zones[number % len(zones)]
+            if node := self.world.nodes.get(name):
+                node.zone = zones[number % len(zones)]
+
+    def zone_sizes(self, group: str) -> Counter[str]:
+        zones = self.groups[group].zones
+        sizes = Counter(dict.fromkeys(zones.values(), 0))
+        sizes.update(zones[name] for name in self.world.groups[group].revisions if name in zones)
+        return sizes
 
     def answer(self, service: str, operation: str, arguments: Answer) -> Answer:
         self.calls.append((service, operation))
@@ -122,6 +185,7 @@ class SimAws:
     def _describe_target_groups(self, TargetGroupArns: list[str]) -> Answer:
         balancer = "arn:aws:elasticloadbalancing:eu-central-1:1:loadbalancer/net/api/1"
         group = {"TargetType": "instance", "VpcId": "vpc-1", "LoadBalancerArns": [balancer]}
+        group |= {"HealthCheckProtocol": self.health_check, "HealthCheckPath": "/readyz"}
         return {"TargetGroups": [group]}
 
     def _describe_target_group_attributes(self, TargetGroupArn: str) -> Answer:
@@ -138,6 +202,15 @@ class SimAws:
             is_consistent = target.state != "healthy" or self.world.api_ready(name)
             return target.state if is_consistent else "unhealthy"
 
+        if other := self.target_groups.get(TargetGroupArn):
+            states = {name: other.state(self.world, name) for name in other.registered}
+            return {
+                "TargetHealthDescriptions": [
+                    {"Target": {"Id": name}, "TargetHealth": {"State": state}}
+                    for name, state in states.items()
+                    if state
+                ]
+            }
         if self.world.now < self._stale_health[0]:
             return self._stale_health[1]
         return {
@@ -151,9 +224,13 @@ class SimAws:
     def _register_targets(self, TargetGroupArn: str, Targets: list[Answer]) -> Answer:
         for each in Targets:
             name = each["Id"]
+            if other := self.target_groups.get(TargetGroupArn):
+                other.registered[name] = self.world.now
+                other.deregistered.pop(name, None)
+                continue
             target = self._set_target_state(name, "initial")
             self.world.balancer.setdefault(name, BalancerEntry(host=name, admin="maint"))
-            if not self.world.api_ready(name):
+            if not self.world.api_ready(name) and not self.world.hosts[name].group:
                 self.world.violations.append(f"API server {name} was registered unready")
             self._schedule_target_state(
                 REGISTRATION_LAG_SECONDS, name, target.turn, "healthy", "ready"
@@ -164,6 +241,10 @@ class SimAws:
     def _deregister_targets(self, TargetGroupArn: str, Targets: list[Answer]) -> Answer:
         for each in Targets:
             name = each["Id"]
+            if other := self.target_groups.get(TargetGroupArn):
+                other.deregistered.setdefault(name, self.world.now)
+                self.world.changed("leave-balancer", name)
+                continue
             if name not in self.targets or self.targets[name].state in ("", "draining"):
                 continue
             target = self._set_target_state(name, "draining")
@@ -192,6 +273,9 @@ class SimAws:
             if self.targets[name].turn == turn and name in self.world.balancer:
                 self.targets[name].state = state
                 entry = self.world.balancer[name]
+                is_blind = self.health_check == "TCP" and admin == "ready"
+                if is_blind and not self.world.api_ready(name):
+                    self.world.violations.append(f"the unready API server {name} got traffic")
                 if entry.admin != admin:
                     entry.admin, entry.drained_at = admin, self.world.now
 
@@ -213,6 +297,9 @@ class SimAws:
         ]
         return {"Reservations": [{"Instances": found}]}
 
+    def _get_console_output(self, InstanceId: str) -> Answer:
+        return {}
+
     def _groups_now(self) -> Answer:
         return {name: self._description(name, asg) for name, asg in self.groups.items()}
 
@@ -231,9 +318,11 @@ class SimAws:
             "HealthCheckType": asg.health_check_type,
             "SuspendedProcesses": [{"ProcessName": p} for p in sorted(asg.suspended)],
             "TargetGroupARNs": [*asg.targets],
+            "AvailabilityZones": sorted(set(asg.zones.values())),
             "Instances": [
                 {
                     "InstanceId": host,
+                    "AvailabilityZone": asg.zones.get(host, ""),
                     "LifecycleState": "Terminating"
                     if host in asg.terminating
                     else "Pending:Wait"
@@ -307,10 +396,16 @@ class SimAws:
 
     def _launch(self, name: str) -> None:
         asg, group = self.groups[name], self.world.groups[name]
+        before = set(group.revisions)
         group.fill(self.world)
-        if asg.targets and "AddToLoadBalancer" not in asg.suspended:
-            new = [{"Id": host} for host in group.revisions if host not in self.targets]
-            self._register_targets(ARN, new)
+        for new in (host for host in group.revisions if host not in before):
+            # Any zone with the fewest instances (User Guide, "Instance distribution").
+            if sizes := self.zone_sizes(name):
+                emptiest = [zone for zone in sizes if sizes[zone] == min(sizes.values())]
+                asg.zones[new] = self._random.choice(emptiest)
+            # AWS never makes up for this (User Guide, "Suspend and resume a process").
+            for arn in asg.targets if "AddToLoadBalancer" not in asg.suspended else ():
+                self._register_targets(arn, [{"Id": new}])
 
     def _terminate_instance_in_auto_scaling_group(
         self, InstanceId: str, ShouldDecrementDesiredCapacity: bool
@@ -324,7 +419,15 @@ class SimAws:
         group.size -= ShouldDecrementDesiredCapacity
         del group.revisions[name]
 
+        # AWS deregisters the instance first, and waits for the deregistration delay (User Guide,
+        # "Amazon EC2 Auto Scaling instance lifecycle").
+        others = [t for t in self.target_groups.values() if name in t.registered]
+        ends = [t.deregistered.setdefault(name, world.now) + t.delay for t in others]
+        seconds = asg.hook + max([0.0, *(end - world.now for end in ends)])
+
         def shut_down() -> None:
+            if any(t.receives(world, name) for t in others):
+                world.violations.append(f"machine {name} shut down while it got connections")
             if world.api_ready(name):
                 world.stop(world.hosts[name], "kube-apiserver")
             world.power_off(name)
@@ -332,8 +435,8 @@ class SimAws:
             world.balancer.pop(name, None)
             del world.hosts[name]
 
-        world.later(asg.hook, shut_down)
-        world.later(asg.hook + ENDS, lambda: asg.terminating.remove(name))
+        world.later(seconds, shut_down)
+        world.later(seconds + ENDS, lambda: asg.terminating.remove(name))
         world.later(LAUNCH, lambda: self._launch(group.name))
         return {}
 
@@ -351,8 +454,11 @@ class _Caller:
 class AwsObserver(SimObserver):
     """An observer that reads the load balancer and the machines through the real AWS adapters."""
 
-    def __init__(self, process: PawlProcess, balancer: AwsBalancer, inventory: Inventory) -> None:
+    def __init__(
+        self, process: PawlProcess, balancer: AwsBalancer, inventory: Inventory, *, direct: bool
+    ) -> None:
         super().__init__(process)
+        self._world, self._direct = process.world, direct
         self._balancer = balancer
         self._inventory = inventory
 
@@ -384,6 +490,13 @@ class AwsObserver(SimObserver):
             balancer = await self._balancer.members()
         except PawlError as error:
             unread.append(Unread(source="load balancer", why=str(error)))
+        try:
+            if not self._direct:
+                self._world.api()
+        except Unreachable as error:  # The mirror pods are readable only through the endpoint.
+            unread.append(Unread(source="nodes", why=str(error)))
+            servers = tuple(msgspec.structs.replace(a, ready=False) for a in state.api_servers)
+            state = msgspec.structs.replace(state, api_servers=servers, nodes=())
         there = {h.name for h in self._inventory.all()}  # excludes terminating machines
         return msgspec.structs.replace(
             state,
@@ -414,8 +527,7 @@ class AwsCluster(SimCluster):
         session = super().session(name)
         caller = self.aws.of(session.process)
         session.groups = {
-            g.name: AsgDriver(g, caller, session.groups[g.name].publish, ARN)
-            for g in self.config.groups
+            g.name: AsgDriver(g, caller, session.groups[g.name].publish) for g in self.config.groups
         }
         inventory = Inventory(self.config.hosts, session.groups)
 
@@ -424,7 +536,9 @@ class AwsCluster(SimCluster):
 
         balancer = AwsBalancer(TargetGroup(caller, ARN), session.hosts, planes, 6443)
         session.balancer = balancer
-        session.observer = AwsObserver(session.process, balancer, inventory)
+        session.observer = AwsObserver(
+            session.process, balancer, inventory, direct=self.config.api.direct
+        )
         return session
 
 

@@ -72,7 +72,15 @@ def _with_new_crd() -> SimCluster:
     return cluster
 
 
+def _with_ingress() -> SimCluster:
+    cluster = AwsCluster("worker", **errors.SMALL)
+    cluster.aws.attach("ingress", "web")
+    cluster.world.groups["web"].revision += 1
+    return cluster
+
+
 SCENARIOS = {
+    "leave-balancer": (_with_ingress, Target(kubernetes="1.36.0", only=("nodes",))),
     "apply-crds": (_with_new_crd, Target(kubernetes=ADD_ONS_ONLY.kubernetes)),
     "replace-proxies": (_with_proxy_batches, Target(kubernetes="1.36.1")),
     "stop-member": (_with_lost_disk, target_for("etcd")),
@@ -102,6 +110,7 @@ CHANGES = {
     "reboot": ("reboot",),
     "defragment": ("defragment",),
     "drain-balancer": ("drain", "deregister"),
+    "leave-balancer": ("leave-balancer",),
     "evict": ("evict",),
     "restart": ("restart",),
     "publish": ("publish",),
@@ -179,7 +188,7 @@ def faults(world: World, effect: Effect, node: str) -> Iterator[Fault]:
     sources += ["machines"] * (name in ("publish", "retire-machine"))
     sources += ["nodes"] * (name == "delete-node")
     sources += ["kube-proxy pods"] * (name == "replace-proxies")
-    sources += ["machines"] * (name in ("stop-member", "remove-from-balancer"))
+    sources += ["machines"] * (name in ("stop-member", "remove-from-balancer", "leave-balancer"))
     if name in ("kubeadm-upgrade", "install-add-on", "apply-crds"):
         sources.append("nodes" if node or " apply " in effect.target else "add-on")
     sources += ["add-on"] * (name == "set-images")

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 def create_drivers(session: HostSession) -> dict[str, GroupDriver]:
     """Return the drivers by group name, in the order of pawl.yaml."""
     config = session.config
-    balancer = config.load_balancer.name if config.load_balancer else ""
     drivers: dict[str, GroupDriver] = {}
     for group in config.groups:
         work_dir = session.state_dir / "groups" / group.name
@@ -33,10 +32,10 @@ def create_drivers(session: HostSession) -> dict[str, GroupDriver]:
             drivers[group.name] = TerraformDriver(group, module, work_dir, commands, session.aws)
         elif module and not group.publisher:
             publish = partial(publish_asg, module, group, work_dir)
-            drivers[group.name] = AsgDriver(group, session.aws, publish, balancer)
+            drivers[group.name] = AsgDriver(group, session.aws, publish)
         else:
             publisher = session.publishers.get(group.name, commands)
-            drivers[group.name] = AsgDriver(group, session.aws, publisher.publish, balancer)
+            drivers[group.name] = AsgDriver(group, session.aws, publisher.publish)
     return drivers
 
 

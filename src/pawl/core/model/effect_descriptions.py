@@ -59,6 +59,8 @@ DESCRIPTIONS = {
     "delete-pod-copies": "deleting the test copies of pods",
     "disable-scale-down": "protecting {} from the autoscaler",
     "drain-balancer": "draining {} from the API load balancer",
+    "leave-balancer": "deregistering {} from a load balancer of its group",
+    "join-balancer": "registering {} with a load balancer of its group",
     "enable-balancer": "returning {} to the API load balancer",
     "enable-downgrade": "enabling the downgrade of etcd to {}",
     "evict": "evicting pod {}",

@@ -17,7 +17,7 @@ from msgspec import UNSET
 
 from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.drain.planning.scenario import is_only_node
-from pawl.core.model.actions import AnyAction, PublishTemplate, StageBinaries
+from pawl.core.model.actions import AnyAction, PublishTemplate, ReplaceMachine, StageBinaries
 from pawl.core.model.actions.checkpoints import FINAL_SOAK, CheckpointCondition, Soak
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.facts.charts import ChartPreview
@@ -39,7 +39,7 @@ from pawl.core.model.settings.policy import resolve_node_count
 from pawl.core.model.upgrade_record import PreviousVersions
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning import api_server_stops
-from pawl.core.rules import interrupted, invariants
+from pawl.core.rules import group_balancers, interrupted, invariants
 from pawl.core.rules.add_ons import Schedule
 from pawl.core.scheduling import predict
 from pawl.core.scheduling.step_durations import DurationHistory
@@ -211,6 +211,8 @@ class Draft:
         extra_seconds = predict.load_balancer_seconds(
             action, self.state, balancer.times if balancer else None
         )
+        if isinstance(action, ReplaceMachine) and (group := self.state.group(action.group)):
+            extra_seconds += group_balancers.replacement_seconds(group, balancer)
         extra_seconds += action.rollout_seconds(
             self.state
         ) + api_server_stops.extra_shutdown_seconds(action, self.state)

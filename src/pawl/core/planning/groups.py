@@ -10,6 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from msgspec.structs import replace
+
 from pawl.core.model.actions import PublishTemplate, ReplaceMachine, VerifyGroup
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
 from pawl.core.model.facts import machines
@@ -24,6 +26,7 @@ from pawl.core.planning.api_server_stops import HTTP1_IMPACT
 from pawl.core.planning.backups import back_up, finalize_control_plane
 from pawl.core.planning.draft import DRAIN_IMPACT, ROLLBACK_CAVEAT, Draft
 from pawl.core.planning.rollout import roll_out, rollout_order
+from pawl.core.rules import zone_balance
 from pawl.core.rules.rollback_limits import api_server_versions
 
 
@@ -41,7 +44,8 @@ def plan_control_plane_groups(draft: Draft, target: Version, *, soaks: bool = Tr
     needs_soak = len(old) >= len(draft.state.api_servers) - 1 and soaks
     for index, (group, host) in enumerate(old):
         publish(draft, group, target)
-        _replace(draft, group, host, target)
+        by_zone = zone_balance.has_zones(group) and draft.state.is_serving(host)
+        _replace(draft, group, host, target, by_zone=by_zone)
         if index == 0 and len(old) > 1 and needs_soak:
             why = "Monitors the canary before the other control plane machines are replaced."
             draft.soak(f"control-plane/{target}/soak", "control-plane", why)
@@ -73,8 +77,10 @@ def plan_worker_group(draft: Draft, group: Group, target: Version) -> None:
     nodes = rollout_order(draft, [n for n in map(draft.state.node_on, old) if n])
     for host in (h for h in old if draft.state.node_on(h) is None):
         _replace(draft, group, host, target)
+    last = zone_balance.last_in_each_zone(group, [n.host for n in nodes if n.ready])
+    nodes.sort(key=lambda n: n.host in last)
     if nodes:
-        _replace(draft, group, nodes[0].host, target)
+        _replace(draft, group, nodes[0].host, target, by_zone=nodes[0].host in last)
     if nodes[1:] and current <= 1 and not draft.is_rollback:
         why = f"Monitors the canary of group {group.name} before other nodes are replaced."
         draft.soak(f"{_prefix(group, target)}/soak", "node", why)
@@ -82,13 +88,15 @@ def plan_worker_group(draft: Draft, group: Group, target: Version) -> None:
         roll_out(
             draft,
             _prefix(group, target),
-            nodes[1:],
+            [n for n in nodes[1:] if n.host not in last],
             lambda node: _replace(draft, group, node.host, target),
             "max_surge" if group.surges else "max_unavailable",
         )
-    else:  # Steps that select their machine during the run must not overlap.
-        for node in nodes[1:]:
-            _replace(draft, group, node.host, target)
+    else:
+        last = [node.host for node in nodes]
+    for node in nodes[1:]:  # Steps that select their machine during the run must not overlap.
+        if node.host in last:
+            _replace(draft, group, node.host, target, by_zone=True)
     _verify(draft, group, target)
 
 
@@ -195,8 +203,17 @@ def replacement(draft: Draft, group: Group, host: str, target: Version) -> Repla
     )
 
 
-def _replace(draft: Draft, group: Group, host: str, target: Version) -> None:
+def _replace(
+    draft: Draft, group: Group, host: str, target: Version, *, by_zone: bool = False
+) -> None:
+    """Add the step that replaces a host's machine. With `by_zone`, the run chooses the machine."""
     action = replacement(draft, group, host, target)
+    if by_zone and action.machine:
+        group = draft.state.group(group.name) or group
+        hosts = _old_hosts(draft, group, target)
+        # A canary without a machine counts as done as soon as the group has one new machine.
+        if not action.canary or len(hosts) == len(group.active):
+            action = replace(action, machine="", keep=len({*hosts} - {host}))
     old = "this machine" if action.machine else "an old machine"
     if group.role == "worker":
         impact = DRAIN_IMPACT

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
 
-from pawl.core.model.facts.groups import Group
+from pawl.core.model.facts.groups import Group, TargetState
 
 LeaseCheck = Callable[[], Awaitable[object]]
 """Raises an error unless this pawl process still holds the Lease."""
@@ -90,4 +90,31 @@ class GroupDriver(Protocol):
     async def console_output(self, machine_id: str) -> str:
         """Return the machine's boot log or, for the ID "", the reason for the group's last failed
         launch. The text is untrusted. Return "" if it is unavailable, instead of raising."""
+        ...
+
+
+class ZonedDriver(Protocol):
+    """The additional method of a driver that reports `Machine.zone`."""
+
+    async def restore_keeping_zones(self, settings: Mapping[str, str], peak_size: int) -> None:
+        """Like `restore`, but keep the provider from moving machines between zones."""
+        ...
+
+
+class BalancedDriver(Protocol):
+    """The additional methods of a driver that lists `Group.balancers`. Each takes the name of one.
+
+    The provider itself registers the machines that it launches, and deregisters those it deletes.
+    """
+
+    async def targets(self, balancer: str) -> Mapping[str, TargetState]:
+        """Return the current targets by machine ID, including the machines of other groups."""
+        ...
+
+    async def register(self, balancer: str, machine_id: str) -> None:
+        """Register a machine, and return once `targets` shows that."""
+        ...
+
+    async def deregister(self, balancer: str, machine_id: str, gate: Gate) -> None:
+        """Deregister a machine, and return once `targets` shows that. Its connections stay open."""
         ...

@@ -25,6 +25,7 @@ class TemporaryChangeRow(msgspec.Struct, frozen=True, kw_only=True):
 
 REVERTING_EFFECTS: dict[str, tuple[str, ...]] = {
     "drain-balancer": ("enable-balancer", "remove-from-balancer", "retire-machine"),
+    "leave-balancer": ("join-balancer", "retire-machine"),
     "cordon": ("uncordon", "delete-node"),
     "disable-scale-down": ("restore-scale-down", "uncordon", "delete-node"),
     "leave-load-balancers": ("return-to-load-balancers", "delete-node"),

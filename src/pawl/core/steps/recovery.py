@@ -45,7 +45,8 @@ from pawl.core.steps import (
     startup_failure,
 )
 from pawl.core.steps.executors import perform
-from pawl.core.steps.groups.control import restore_groups
+from pawl.core.steps.groups import balancers
+from pawl.core.steps.groups.control import GroupControl, restore_groups
 from pawl.core.steps.groups.replacement import settle_replacements
 
 REQUIRED_SOURCES = ("nodes", "load balancer")
@@ -171,20 +172,23 @@ async def revert_unfinished_steps(ctx: Context) -> list[str]:
 
 
 async def _release_old_nodes(ctx: Context) -> None:
-    """Uncordon the old nodes whose maintenance or deletion has not begun, and stop directing pods
-    to the new nodes, which may be the reason why the run has stopped."""
-    view = ctx.view()
-    records = [r for name in ctx.ports.groups for r in ctx.fence.progress_of(name).replacements]
-    unchanged = [
-        r.node
-        for r in records
-        if r.node and not r.retiring and node_checks.DRAINED not in view.step(r.step).milestones
-    ]
+    """Return the old nodes whose maintenance or deletion has not begun to service, and stop
+    directing pods to the new nodes, which may be the reason why the run has stopped."""
+    view, kept = ctx.view(), []
+    for group in ctx.ports.groups:
+        for record in ctx.fence.progress_of(group).replacements:
+            # A machine that the run has chosen has its own milestones.
+            drained = {node_checks.DRAINED, f"{record.machine.name}/{node_checks.DRAINED}"}
+            if not record.retiring and drained.isdisjoint(view.step(record.step).milestones):
+                kept.append(GroupControl(ctx, group, record.step))
+    unchanged = [control.record.node for control in kept if control.record.node]
     tainted = [node for node in ctx.state.nodes if markers.has_upgrade_taint(node)]
     for name in unchanged:
         await cordons.uncordon(ctx, name)
     for node in tainted:
         await nodes.remove_upgrade_taint(ctx, node)
+    for control in kept:
+        await balancers.rejoin(ctx, control)
     if unchanged or tainted:
         await ctx.observe(parts=NODES)
 

@@ -16,6 +16,7 @@ from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.ports.groups import Gate, LeaseCheck
 from pawl.infra.aws import groups, problems
 from pawl.infra.aws.api import Aws, AwsError
+from pawl.infra.aws.attachments import Attachments
 from pawl.infra.aws.groups import AutoScalingGroup
 from pawl.infra.group_cache import GroupCache
 
@@ -25,13 +26,11 @@ INTERFERING_PROCESSES = ("AZRebalance", "AlarmNotification", "InstanceRefresh", 
 """Auto Scaling processes that could launch instances, or terminate them without a drain."""
 
 
-class AsgDriver:
-    """Implements `GroupDriver` for one Auto Scaling group.
+class AsgDriver(Attachments):
+    """Implements `GroupDriver` and `BalancedDriver` for one Auto Scaling group.
 
     Args:
         publish: Updates the group's template to a version.
-        balancer: The target group or Classic Load Balancer that pawl registers API servers with, or
-            "" if there is none.
     """
 
     def __init__(
@@ -39,10 +38,9 @@ class AsgDriver:
         config: GroupConfig,
         aws: Aws,
         publish: Callable[[str, Gate], Awaitable[None]],
-        balancer: str = "",
     ) -> None:
-        self._config, self._aws, self._publish = config, aws, publish
-        self._balancer = balancer
+        super().__init__(aws)
+        self._config, self._publish = config, publish
         self._name = {"AutoScalingGroupName": config.asg}
         self._cache = GroupCache()
         self._addresses: dict[str, str] = {}
@@ -78,12 +76,19 @@ class AsgDriver:
             max_size = group.max_size
         if group.max_size > max_size:
             await self._set_max_size(max_size)
+        held = self._held_processes(group)
+        if self._config.role == "control-plane":  # A run of pawl 0.5 may have suspended it.
+            held.add("AddToLoadBalancer")
         # An empty list would resume all processes.
-        if processes := self._held_processes(group) - set(settings["suspended"].split()):
+        if processes := held - set(settings["suspended"].split()):
             await self._aws(
                 "autoscaling", "resume_processes", **self._name, ScalingProcesses=sorted(processes)
             )
         await self._wait_until(lambda g: g.max_size <= max_size and not processes & g.suspended)
+
+    async def restore_keeping_zones(self, settings: Mapping[str, str], peak_size: int) -> None:
+        kept = f"{settings.get('suspended', '')} AZRebalance"
+        await self.restore({**settings, "suspended": kept}, peak_size)
 
     async def surge(self, size: int, check_lease: LeaseCheck) -> None:
         group = await self._read()
@@ -162,9 +167,11 @@ class AsgDriver:
                     outdated=self._contents[i.template] not in contents,
                     terminating=i.is_leaving,
                     pending=i.pending_reason(self._hooks) or "",
+                    zone=i.zone,
                 )
                 for i in group.instances
             ),
+            balancers=await self.balancers(group.balancers, fresh=fresh),
             problems=(
                 *problems.setting_problems(group),
                 *(problems.rebalancing_problems(group) if self._config.surge else ()),
@@ -178,9 +185,6 @@ class AsgDriver:
         processes = set(INTERFERING_PROCESSES)
         if "ELB" in group.health_check_type:  # a drained instance would count as unhealthy
             processes.add("HealthCheck")
-        # pawl registers an API server once it is verified, but only with its own load balancer.
-        if self._config.role == "control-plane" and group.balancers == {self._balancer}:
-            processes.add("AddToLoadBalancer")
         return processes
 
     async def _read(self) -> AutoScalingGroup:

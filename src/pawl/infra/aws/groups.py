@@ -41,6 +41,7 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
     lifecycle: str
     template: Template
     weight: int
+    zone: str
 
     @property
     def is_leaving(self) -> bool:
@@ -122,6 +123,7 @@ def parse(group: Mapping[str, Any]) -> AutoScalingGroup:
                 id=i["InstanceId"],
                 lifecycle=i["LifecycleState"],
                 template=_template(i),
+                zone=i.get("AvailabilityZone", ""),
                 weight=int(i.get("WeightedCapacity", 1)),
             )
             for i in sorted(group.get("Instances", ()), key=lambda i: i["InstanceId"])

@@ -10,6 +10,7 @@ import yaml
 
 from pawl.core.model.facts.groups import GroupProblem
 from pawl.infra.aws.api import Aws
+from pawl.infra.aws.attachments import is_load_balancer
 from pawl.infra.aws.groups import AutoScalingGroup, LifecycleHook
 
 FINAL_REFRESH_STATES = ("Successful", "Failed", "Cancelled", "RollbackFailed", "RollbackSuccessful")
@@ -38,6 +39,13 @@ def setting_problems(group: AutoScalingGroup) -> Iterator[GroupProblem]:
             message=f"{subject} uses instance weights, so its capacity is not an instance count.",
             remedy="Remove the weights, or manage the group with the `command` driver.",
         )
+    if others := sorted(name for name in group.balancers if not is_load_balancer(name)):
+        yield GroupProblem(
+            kind="interference",
+            message=f"{subject} gets traffic from {', '.join(others)}, from which pawl cannot "
+            "deregister an instance before it drains the node.",
+            remedy="Deregister the instance in a `before_drain` hook.",
+        )
     if group.has_warm_pool:
         yield GroupProblem(
             kind="interference",
@@ -54,15 +62,13 @@ def setting_problems(group: AutoScalingGroup) -> Iterator[GroupProblem]:
 
 
 def rebalancing_problems(group: AutoScalingGroup) -> Iterator[GroupProblem]:
-    """Yield a problem if AWS may move an instance to another zone after the last surge.
-
-    AWS chooses the zone of a new instance before it knows which instance pawl will terminate.
-    """
+    """Yield a problem if AWS may move an instance to another zone after an unfinished rollout."""
     if len(group.zones) > 1 and group.desired > 1 and "AZRebalance" not in group.suspended:
         yield GroupProblem(
             kind="interference",
-            message=f"The Auto Scaling group {group.name} spans several zones. If they are uneven "
-            "after the upgrade, AWS replaces an instance without a drain.",
+            message=f"The Auto Scaling group {group.name} spans several zones. An abort, or a "
+            "`max_surge` above 1, can leave them uneven. AWS then replaces an instance without a "
+            "drain.",
             remedy="Add AZRebalance to the group's suspended processes, or drain nodes from a "
             "lifecycle hook.",
         )

@@ -13,9 +13,10 @@ import anyio
 
 from pawl.core.model.endpoints import is_ip
 from pawl.core.model.errors import StepFailed, Unreachable
+from pawl.core.model.facts.groups import GroupBalancer
 from pawl.core.model.settings.machines import HostConfig
 from pawl.infra.aws import groups
-from pawl.infra.aws.api import Aws
+from pawl.infra.aws.api import Aws, AwsError
 
 
 class TargetStatus(NamedTuple):
@@ -23,13 +24,14 @@ class TargetStatus(NamedTuple):
 
     admin: Literal["ready", "drain", "maint"]
     check: Literal["up", "down", "unknown"]
+    is_joining: bool = False
 
 
 NOT_REGISTERED = TargetStatus("maint", "unknown")
 """The status of a server that is not registered with the load balancer."""
 HEALTH: dict[str, TargetStatus] = {
     "healthy": TargetStatus("ready", "up"),
-    "initial": TargetStatus("ready", "down"),  # gets no traffic yet, so no other may be drained
+    "initial": TargetStatus("ready", "down", True),  # no traffic yet, so no other may be drained
     "unhealthy": TargetStatus("ready", "down"),
     "unhealthy.draining": TargetStatus("ready", "down"),
     "unused": TargetStatus("ready", "down"),  # registered, but the instance or listener is missing
@@ -44,6 +46,10 @@ class Targets(Protocol):
 
     lags: bool
     """Whether a target can receive new connections after AWS reports it as deregistered."""
+
+    async def describe(self) -> GroupBalancer | None:
+        """Return the load balancer's delays, or None if it does not exist or forwards nothing."""
+        ...
 
     async def named(self, hosts: Sequence[HostConfig]) -> dict[str, str]:
         """Map host names to AWS target IDs, omitting hosts that AWS cannot find."""
@@ -82,6 +88,29 @@ class TargetGroup:
         """The port that the API servers are registered with. It can differ from the target group's
         port, in which case AWS silently ignores a deregistration that omits it."""
 
+    async def describe(self) -> GroupBalancer | None:
+        try:
+            response = await self._aws(
+                "elbv2", "describe_target_groups", TargetGroupArns=[self._arn]
+            )
+        except AwsError as error:
+            if error.code.endswith("NotFound"):  # A group can keep a deleted target group.
+                return None
+            raise
+        group = response["TargetGroups"][0]
+        if not (arns := group.get("LoadBalancerArns")):
+            return None
+        delay = (await self._attributes()).get("deregistration_delay.timeout_seconds", "300")
+        checks = group.get("HealthyThresholdCount", 5) + 1
+        is_http = group.get("HealthCheckProtocol", "").startswith("HTTP")
+        return GroupBalancer(
+            name=self._arn,
+            kind="aws-elb" if ":loadbalancer/app/" in arns[0] else "aws-nlb",
+            drain_seconds=float(delay),
+            health_seconds=checks * group.get("HealthCheckIntervalSeconds", 30),
+            checks_readiness=is_http and _is_readiness(group.get("HealthCheckPath", "")),
+        )
+
     async def named(self, hosts: Sequence[HostConfig]) -> dict[str, str]:
         group = await self._describe()
         if group.get("TargetType") == "ip":
@@ -103,12 +132,14 @@ class TargetGroup:
             self._port = {k: v for k, v in description["Target"].items() if k == "Port"}
         return found
 
-    async def sources(self) -> frozenset[str]:
+    async def _attributes(self) -> dict[str, str]:
         response = await self._aws(
             "elbv2", "describe_target_group_attributes", TargetGroupArn=self._arn
         )
-        attributes = {a["Key"]: a["Value"] for a in response.get("Attributes", ())}
-        if attributes.get("preserve_client_ip.enabled") != "false":
+        return {a["Key"]: a["Value"] for a in response.get("Attributes", ())}
+
+    async def sources(self) -> frozenset[str]:
+        if (await self._attributes()).get("preserve_client_ip.enabled") != "false":
             return frozenset()
         response = await self._aws("elbv2", "describe_target_groups", TargetGroupArns=[self._arn])
         arns = [str(a) for g in response["TargetGroups"] for a in g.get("LoadBalancerArns", ())]
@@ -151,6 +182,24 @@ class ClassicBalancer:
         self._name = name
         self._vpc = ""
 
+    async def describe(self) -> GroupBalancer | None:
+        try:
+            response = await self._aws(
+                "elb", "describe_load_balancers", LoadBalancerNames=[self._name]
+            )
+        except AwsError as error:
+            if error.code.endswith("NotFound"):
+                return None
+            raise
+        check = response["LoadBalancerDescriptions"][0].get("HealthCheck", {})
+        _, slash, path = check.get("Target", "").partition("/")  # such as HTTPS:6443/readyz
+        return GroupBalancer(
+            name=self._name,
+            kind="aws-elb",
+            health_seconds=(check.get("HealthyThreshold", 10) + 1) * check.get("Interval", 30),
+            checks_readiness=_is_readiness(slash + path),
+        )
+
     async def named(self, hosts: Sequence[HostConfig]) -> dict[str, str]:
         if not self._vpc:
             response = await self._aws(
@@ -180,6 +229,10 @@ class ClassicBalancer:
         await check_not_auto_terminated(self._aws, target)
 
 
+def _is_readiness(path: str) -> bool:
+    return path.partition("?")[0].rstrip("/") == "/readyz"
+
+
 def _classic_status(state: Mapping[str, str]) -> TargetStatus:
     """Convert a Classic Load Balancer instance state to a target status.
 
@@ -190,7 +243,8 @@ def _classic_status(state: Mapping[str, str]) -> TargetStatus:
         return TargetStatus("drain", "unknown")
     if "not currently registered" in description:
         return NOT_REGISTERED
-    return TargetStatus("ready", "up" if state.get("State") == "InService" else "down")
+    is_joining = "registration is still in progress" in description
+    return TargetStatus("ready", "up" if state.get("State") == "InService" else "down", is_joining)
 
 
 async def check_not_auto_terminated(aws: Aws, instance: str) -> None:

@@ -60,6 +60,7 @@ PORTS = {
         "publish retire stop",
         "describe hold restore surge console_output",
     ),
+    "attachments": (groups.BalancedDriver, "deregister", "targets register"),
 }
 """Each port with its destructive methods and its other methods, by the name that steps use."""
 SOURCES = [
@@ -78,6 +79,7 @@ def ungated(node: ast.AST) -> Iterator[str]:
     if isinstance(node, ast.Attribute) and getattr(node.value, "id", "") != "hooks":  # a module
         owner = node.value
         port = getattr(owner, "attr", getattr(owner, "id", "")).lstrip("_")
+        port = "attachments" if ast.unparse(owner).startswith("_driver(") else port
         port = "driver" if isinstance(owner, ast.Subscript) else port
         if port in PORTS and node.attr in PORTS[port][1].split():
             yield ast.unparse(node)

@@ -72,8 +72,9 @@ class ReplaceMachine(GroupAction, frozen=True, kw_only=True, tag="replace-machin
     The name of the new machine is unknown in advance, so the predicted state keeps the old name.
 
     Attributes:
-        machine: The ID of the old machine. It is "" if an earlier step creates that machine. The
-            step then selects an old machine, unless only `keep` of them are left.
+        machine: The ID of the old machine. It is "" if an earlier step creates that machine, or if
+            the successor's zone decides. The step then selects an old machine, unless only `keep`
+            of them are left.
         surge: Whether the new machine is added before the old one is removed.
         canary: Whether this is the first machine from the template.
         successor: The host name of the new machine. Only a running step sets this.

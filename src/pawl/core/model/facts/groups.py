@@ -8,6 +8,8 @@ from pawl.core.model.facts.fact import Fact
 from pawl.core.model.facts.indexed import indexed
 
 GroupRole = Literal["etcd", "control-plane", "worker"]
+TargetState = Literal["joining", "up", "down", "draining"]
+"""The state of a machine in a load balancer. A joining machine has had no health check yet."""
 
 ProblemKind = Literal[
     "rollout-active",
@@ -66,6 +68,7 @@ class Machine(Fact, frozen=True, kw_only=True):
         terminating: Whether its deletion has begun. It may still be running.
         pending: Why the provider has not put it into service yet, as a sentence, or "".
         disk: Identifies the persistent data volumes that are attached to it; "" if unknown.
+        zone: The zone that its provider chose for it; "" if the provider does not balance zones.
     """
 
     id: str
@@ -75,11 +78,29 @@ class Machine(Fact, frozen=True, kw_only=True):
     terminating: bool = False
     pending: str = ""
     disk: str = ""
+    zone: str = ""
 
     @property
     def keeps_name(self) -> bool:
         """Return whether the machine's replacement will have the same name."""
         return self.name != self.id
+
+
+class GroupBalancer(Fact, frozen=True, kw_only=True):
+    """A load balancer with which a group registers its machines.
+
+    Attributes:
+        kind: The kind of API load balancer whose delays it shares.
+        drain_seconds: The time for which it keeps the connections of a deregistered machine.
+        health_seconds: The time that its health check needs to notice a healthy machine.
+        checks_readiness: Whether that check requests an API server's /readyz.
+    """
+
+    name: str
+    kind: Literal["aws-nlb", "aws-elb"]
+    drain_seconds: float = 0.0
+    health_seconds: float = 0.0
+    checks_readiness: bool = False
 
 
 class Group(Fact, frozen=True, kw_only=True):
@@ -97,6 +118,7 @@ class Group(Fact, frozen=True, kw_only=True):
         hook_seconds: The time for which lifecycle hooks can delay a launch or a deletion.
         settings: The current values of the settings that `GroupDriver.hold` and `surge` change,
             apart from the size. Only the driver interprets them. They contain no secrets.
+        balancers: Its load balancers. A driver that lists one implements `BalancedDriver`.
     """
 
     name: str
@@ -110,6 +132,7 @@ class Group(Fact, frozen=True, kw_only=True):
     hook_seconds: float = 0.0
     settings: dict[str, str] = {}
     problems: tuple[GroupProblem, ...] = ()
+    balancers: tuple[GroupBalancer, ...] = ()
 
     @property
     def active(self) -> tuple[Machine, ...]:
@@ -157,6 +180,7 @@ class Replacement(Fact, frozen=True, kw_only=True):
         node_uid: That node's UID.
         kubelet: Identifies the kubelet that reported that node before the deletion.
         backend: The name of that machine in the API load balancer, if it has one.
+        balancers: The load balancers of the group from which pawl has deregistered that machine.
         etcd_data: That machine's `Host.etcd_data`, if pawl could read it over SSH.
         surge: Whether pawl raised the group's size for the successor.
         successor: The ID of the new machine, once it exists.
@@ -172,6 +196,7 @@ class Replacement(Fact, frozen=True, kw_only=True):
     node_uid: str = ""
     kubelet: str = ""
     backend: str = ""
+    balancers: tuple[str, ...] = ()
     etcd_data: str = ""
     surge: bool = False
     successor: str = ""

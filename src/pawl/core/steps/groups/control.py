@@ -4,18 +4,21 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager
+from typing import cast
 
 from msgspec.structs import replace
 
 from pawl.core.drain.execution.node_markers import observe_nodes
 from pawl.core.engine import gate
 from pawl.core.engine.context import Context
+from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.actions.action import is_unread
 from pawl.core.model.conditions import HOLDS, Verdict, Violated
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.facts.groups import Group, GroupProgress, GroupRole, Machine, Replacement
-from pawl.core.ports.groups import Gate
+from pawl.core.ports.groups import Gate, ZonedDriver
+from pawl.core.rules.zone_balance import has_zones
 from pawl.core.steps.groups import ownership
 
 
@@ -123,6 +126,16 @@ class GroupControl:
                 ownership.establish(self._ctx, self.name, (m.id for m in group.active))
             await self._store(add)
 
+    async def choose(self, machine: Machine, node: Node | None) -> None:
+        """Record another old machine for the step's surge, before either one has left service."""
+        ownership.select_for_deletion(self._ctx, machine)
+        await self.update(
+            machine=machine,
+            node=node.name if node else "",
+            node_uid=node.uid if node else "",
+            kubelet=node.reporter if node else "",
+        )
+
     async def end(self, *, keep_surge: bool = False) -> None:
         """Delete the record. With `keep_surge`, the additional machine stays in the group."""
 
@@ -196,6 +209,12 @@ class GroupControl:
             async with self._ctx.effect("hold-group", self.name, on_host=False):
                 await self.driver.hold()
 
+    async def restore_keeping_zones(self) -> None:
+        """Restore the saved settings, except the balancing of zones. They stay saved."""
+        progress, driver = self.progress, cast(ZonedDriver, self.driver)
+        async with self._ctx.effect("restore-group", self.name, on_host=False):
+            await driver.restore_keeping_zones(progress.settings, progress.peak_size)
+
     async def restore(self) -> None:
         """Restore the saved settings. They stay saved during a surge, which can keep the driver
         from restoring the maximum size."""
@@ -224,7 +243,21 @@ def polled_nodes(role: GroupRole) -> Collection[str] | None:
 async def restore_groups(ctx: Context) -> list[str]:
     """Restore the settings of the groups that this or an earlier run changed, and return a note for
     each group."""
-    names = [name for name in ctx.ports.groups if ctx.fence.progress_of(name).settings]
-    for name in names:
-        await GroupControl(ctx, name).restore()
-    return [f"Restored the settings of group {name}." for name in names]
+    view, notes = ctx.view(), []
+    pending = (s.action for s in ctx.plan.steps if not (view.aborted or view.step(s.id).done))
+    unfinished = {action.group for action in pending if isinstance(action, ReplaceMachine)}
+    for name in ctx.ports.groups:
+        control = GroupControl(ctx, name)
+        if not control.progress.settings:
+            continue
+        # The zones are uneven during a rollout, which the provider would correct without a drain.
+        if name in unfinished and has_zones(await control.describe()):
+            await control.restore_keeping_zones()
+            notes.append(
+                f"Restored the settings of group {name}, but it does not rebalance its zones until "
+                "the run completes or is aborted."
+            )
+        else:
+            await control.restore()
+            notes.append(f"Restored the settings of group {name}.")
+    return notes

@@ -15,6 +15,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from pawl.core.engine import gate
+from pawl.core.engine.concurrent import with_background_task
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.actions.groups import SUCCESSORS
@@ -24,50 +25,90 @@ from pawl.core.model.errors import NEXT_ACTION, StepFailed, UnexpectedState, Unr
 from pawl.core.model.facts import machines, markers
 from pawl.core.model.facts.groups import Machine
 from pawl.core.model.plural import counted
+from pawl.core.rules import zone_balance
 from pawl.core.steps import nodes
 from pawl.core.steps.cordons import NodeQuarantined, set_scale_down
 from pawl.core.steps.daemonsets import record_daemonsets
-from pawl.core.steps.groups import ownership, retirement, successor, template
+from pawl.core.steps.groups import balancers, ownership, retirement, successor, template
 from pawl.core.steps.groups.control import GroupControl, observe_cluster, polled_nodes
 from pawl.core.steps.groups.successor import POLL_SECONDS, BadMachine
 
 FAILED = "failed"
 """The milestone of a step whose last new machine failed. Its value is "" once the step retries."""
+_CHOSEN = "chosen"
+"""The milestone that stores the ID of the old machine that a step has chosen."""
 
 
 class MachineReplacement:
     """The operations on the replacement that `control` has recorded."""
 
     def __init__(self, ctx: Context, action: ReplaceMachine, control: GroupControl) -> None:
-        record = control.record
-        self._step_ctx, self._control = ctx, control
+        self._step_ctx, self._control, self._planned = ctx, control, action
+        self._follow_record()
+
+    def _follow_record(self) -> None:
+        record = self._control.record
         self._action = replace(
-            action, machine=record.machine.id, host=record.machine.name, node=record.node
+            self._planned, machine=record.machine.id, host=record.machine.name, node=record.node
         )
-        self._ctx = ctx.for_action(self._action)
+        self._ctx = self._step_ctx.for_action(self._action)
 
     async def run(self) -> str:
         """Replace the machine, and return a summary for the journal."""
-        ctx, action, control = self._ctx, self._action, self._control
+        control = self._control
         try:
-            note = await self._replace()
+            if self._action.role == "control-plane" and not self._ctx.ports.config.api.direct:
+                guard = partial(balancers.guard_endpoint, self._ctx, control)
+                note = await with_background_task(guard, self._replace)
+            else:
+                note = await self._replace()
         except NodeQuarantined as quarantine:
+            await balancers.rejoin(self._ctx, control)
             await control.end(keep_surge=control.record.surge)
-            return quarantine.note(action.node)
+            return quarantine.note(self._action.node)
         except BadMachine as error:
             raise StepFailed(await self._handle_bad_machine(error)) from error
         except (StepFailed, Interrupted) as error:
+            ctx, action = self._ctx, self._action
             if isinstance(error, UnexpectedState) and action.role == "etcd":
                 await control.update(failed=control.record.retiring)
             # A stopped run must not leave an API server drained.
             if action.on_control_plane and not control.record.retiring:
                 with suppress(StepFailed, Unreachable):
-                    await retirement.return_to_service(ctx, replace(action, node=""))
+                    await retirement.return_to_service(ctx, replace(action, node=""), control)
             raise
+        ctx, action = self._ctx, self._action
         moved = f"; {counted(ctx.pods_moved(), 'pod')} moved" if action.node else ""
         return f"replaced {action.host} with a machine that runs {action.target}{moved}{note}."
 
+    async def _choose_old_machine(self) -> None:
+        """If the plan leaves the choice to the run, wait for the successor, and record the old
+        machine whose deletion keeps the zones balanced."""
+        ctx, action, control = self._ctx, self._action, self._control
+        if self._planned.machine or control.record.retiring or not control.record.surge:
+            return
+        if not zone_balance.has_zones(await control.describe()):
+            return
+        if self._step_ctx.milestone(_CHOSEN) == control.record.machine.id:
+            return  # The drain may have begun.
+        await successor.wait_until_healthy(ctx, action, control)
+        group, state = await control.describe(), await observe_cluster(ctx)
+        skipped = {*ctx.quarantined, *ctx.exclusion().dead_nodes}
+        excluded = {n.host for n in state.nodes if n.name in skipped}
+        source = template.publication(ctx, action).source
+        old = machines.remaining(state, group, source, action.target)
+        old = [m for m in old if m.name not in excluded and m.id != control.record.successor]
+        if old:
+            leaders = {c.host for c in state.controllers if c.leader}
+            old.sort(key=lambda m: (m.name in leaders, m.id != action.machine))
+            down = [m for m in old if successor.unhealthy_reason(action.role, m.name, state)]
+            chosen = zone_balance.next_to_delete(group, down or old)
+            await control.choose(chosen, state.node_on(chosen.name))
+            self._follow_record()
+        self._step_ctx.reach(_CHOSEN, control.record.machine.id)
+
     async def _replace(self) -> str:
+        await self._choose_old_machine()
         ctx, action, control = self._ctx, self._action, self._control
         surge, note, drains_early = control.record.surge, "", False
         if action.node and not control.record.retiring:
@@ -78,9 +119,11 @@ class MachineReplacement:
             note = await self._verify_successor(drains=drains_early)
             await self._taint_old_nodes()
         if await retirement.is_active(control):
+            if action.role == "worker":  # A drain removes the pods that serve local traffic.
+                await balancers.leave(ctx, action, control)
             if not drains_early:
                 await retirement.drain_node(ctx, action)
-            await retirement.leave_service(ctx, action)
+            await retirement.leave_service(ctx, action, control)
             # A drained API server must not wait. If the gate refuses, it returns to service.
             if surge and action.role == "worker" and not control.record.retiring:
                 await successor.wait_until_healthy(ctx, action, control)
@@ -114,9 +157,11 @@ class MachineReplacement:
             earlier = (self._step_ctx.milestone(SUCCESSORS) or "").split()
             self._step_ctx.reach(SUCCESSORS, " ".join(dict.fromkeys((*earlier, node.name))))
         note = successor.check_inheritance(ctx, self._control.record, node) if node else ""
+        await balancers.join(ctx, self._control, new)
         if not drains:
             await successor.enter_service(ctx, action, new)
-            return note + await successor.check_node(ctx, action, new)
+            note += await successor.check_node(ctx, action, new)
+            return note + await balancers.wait_until_used(ctx, self._control, new)
 
         async def move_pods(ctx: Context) -> None:
             nonlocal note
@@ -125,6 +170,7 @@ class MachineReplacement:
                 await retirement.drain_node(ctx, action)
 
         await ctx.concurrently(partial(successor.enter_service, action=action, new=new), move_pods)
+        note += await balancers.wait_until_used(ctx, self._control, new)
         await observe_cluster(ctx)
         return note
 
@@ -172,7 +218,7 @@ class MachineReplacement:
     async def revert(self, *, has_failed: bool = False) -> None:
         """Return the old machine to service, and remove the machine that was added for it."""
         ctx, control = self._ctx, self._control
-        await retirement.return_to_service(ctx, self._action)
+        await retirement.return_to_service(ctx, self._action, control)
         await untaint_group(ctx, control)
         await self._remove_surplus(has_failed=has_failed)
 
@@ -195,7 +241,9 @@ class MachineReplacement:
             return
         if ownership.is_selected(ctx, control.record.machine):
             ownership.select_for_deletion(ctx, new)
-        await control.update(machine=new, node="", backend="", discarding=True, retiring=False)
+        await control.update(
+            machine=new, node="", backend="", balancers=(), discarding=True, retiring=False
+        )
         action = replace(self._action, maintenance=NO_MAINTENANCE) if has_failed else self._action
         await discard(self._step_ctx, action, control)
 
@@ -211,10 +259,11 @@ async def discard(ctx: Context, action: ReplaceMachine, control: GroupControl) -
     try:
         if await retirement.is_active(control):
             await retirement.drain_node(ctx, action, has_served=False)
-            await retirement.leave_service(ctx, action)
+            await retirement.leave_service(ctx, action, control)
         await retirement.delete(ctx, action, control)
     except (Interrupted, NodeQuarantined):
         ctx.safe_point()
+        await balancers.rejoin(ctx, control)
         await control.end(keep_surge=True)
     else:
         await control.end()

@@ -25,6 +25,7 @@ from pawl.core.steps import api_server, etcd_health, nodes
 from pawl.core.steps.controllers import release_lease
 from pawl.core.steps.cordons import uncordon
 from pawl.core.steps.drain_checks import pass_checks
+from pawl.core.steps.groups import balancers
 from pawl.core.steps.groups.control import GroupControl, observe_cluster, polled_nodes
 from pawl.core.steps.groups.deletion_checks import (
     existing_hosts,
@@ -65,8 +66,8 @@ async def drain_node(ctx: Context, action: ReplaceMachine, *, has_served: bool =
         await _wait_for_detach(ctx, node.name)
 
 
-async def leave_service(ctx: Context, action: ReplaceMachine) -> None:
-    """Move the machine's API traffic or etcd leadership elsewhere."""
+async def leave_service(ctx: Context, action: ReplaceMachine, control: GroupControl) -> None:
+    """Move the machine's remaining traffic or its etcd leadership elsewhere."""
     if ctx.plan.is_repair and outages.is_machine_down(await ctx.observe(), action.host):
         return
     if action.role == "etcd":
@@ -75,12 +76,22 @@ async def leave_service(ctx: Context, action: ReplaceMachine) -> None:
         current = {m.name for m in group.active if not m.outdated} if group else set()
         prefer = tuple(m.host for m in members if m.host in current)
         await etcd_health.prepare_stop(ctx, action.host, prefer, ctx.policy.recovery_timeout)
-    elif action.role == "control-plane":
+        return
+    await balancers.wait_for_other_targets(ctx, control)
+    if action.role == "worker":
+        await balancers.leave(ctx, action, control)
+    elif await balancers.to_leave(ctx, control):  # Each load balancer can take minutes.
+        await ctx.concurrently(
+            partial(api_server.leave_balancer, host=action.host),
+            partial(balancers.leave, action=action, control=control),
+        )
+    else:
         await api_server.leave_balancer(ctx, action.host)
 
 
-async def return_to_service(ctx: Context, action: ReplaceMachine) -> None:
+async def return_to_service(ctx: Context, action: ReplaceMachine, control: GroupControl) -> None:
     """Revert `drain_node` and `leave_service` for a machine that is kept."""
+    await balancers.rejoin(ctx, control)
     server = (await observe_cluster(ctx)).api_server(action.host)
     if server and server.ready:
         await api_server.enter_balancer(ctx, action.host)
@@ -116,7 +127,7 @@ async def delete(ctx: Context, action: ReplaceMachine, control: GroupControl) ->
         ):
             await control.update(retiring=False)
             if not ctx.has_reached(DRAINED):  # Otherwise, its hooks may have decommissioned it.
-                await return_to_service(ctx, action)
+                await return_to_service(ctx, action, control)
         raise
     if not control.record.retiring:
         if await is_active(control):
@@ -131,6 +142,7 @@ async def delete(ctx: Context, action: ReplaceMachine, control: GroupControl) ->
         interruptible=True,
         nodes=polled_nodes(action.role),
     )
+    await balancers.wait_until_released(ctx, control)
     if action.role == "control-plane" and not control.record.machine.keeps_name:
         for name in CONTROLLERS:  # The other instances need not wait for the Lease to expire.
             await release_lease(ctx, name, control.record.node or action.host)
@@ -144,6 +156,8 @@ async def _deletion(
     """Record the deletion in the Lease, and pass the gate. A refusal withdraws the record."""
     before, is_permitted = control.record, False
     conditions = machine_conditions(ctx, action, control)
+    if (await control.describe()).balancers:
+        conditions.append(partial(balancers.has_left, ctx, control))
     if before.machine.keeps_name and not await is_active(control):
         conditions = [control.is_authorized]  # The driver only completes the replacement.
     if not before.retiring:

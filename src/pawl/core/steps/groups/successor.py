@@ -22,6 +22,7 @@ from pawl.core.rules import health, skew
 from pawl.core.steps import api_server, etcd_health
 from pawl.core.steps.cordons import set_scale_down, uncordon
 from pawl.core.steps.daemonsets import require_same_daemonsets, wait_for_daemonsets
+from pawl.core.steps.groups import balancers
 from pawl.core.steps.groups.control import GroupControl, polled_nodes
 from pawl.core.steps.groups.etcd_disk import DiskCheck
 from pawl.core.steps.pod_network import require_pod_network
@@ -147,6 +148,10 @@ async def wait_until_healthy(
                 reason = f"machine {new.name} has not registered a node."
             if not (reason := " ".join(filter(None, (reason, new.pending)))):
                 return new
+            server = state.api_server(new.name)
+            is_unready = action.role == "control-plane" and not (server and server.ready)
+            if is_unready and state.has_api and not new.pending:
+                await balancers.withhold(ctx, control, new)
         if ctx.now() >= deadline:
             raise BadMachine(f"{reason} pawl waited for {seconds:.0f} s.")
         ctx.waiting(str(reason))
