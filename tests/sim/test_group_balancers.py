@@ -14,6 +14,7 @@ from pawl.core.model.events import Aborted
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
 from pawl.core.scheduling import predict
+from pawl.simulator.kubernetes.pods import Deployment
 from support.sim.aws import AwsCluster, SimTargetGroup
 from support.sim.groups import assert_settled
 from support.sim.harness import (
@@ -113,9 +114,11 @@ async def test_last_healthy_target_is_kept() -> None:
 
 @virtual
 async def test_target_whose_health_follows_a_pod_is_drained_first() -> None:
-    cluster = workers(1, workloads=True)
+    cluster = workers(1)
+    cluster.world.pods.deployments.append(Deployment("shop", "ingress", 1))
+    cluster.world.settle()
     ingress = cluster.aws.attach("ingress", "web")
-    ingress.local = cluster.world.pods.deployments[0].name
+    ingress.local = "ingress"
     result = await run_plan(cluster, await plan_for(cluster, IMAGE))
     assert (result.outcome, cluster.world.violations) == ("done", []), result.why
     assert serving(cluster, ingress) == {"web-new-1"}

@@ -98,14 +98,15 @@ class TargetGroup:
                 return None
             raise
         group = response["TargetGroups"][0]
-        if not (arns := group.get("LoadBalancerArns")):
+        if not group.get("LoadBalancerArns"):
             return None
         delay = (await self._attributes()).get("deregistration_delay.timeout_seconds", "300")
         checks = group.get("HealthyThresholdCount", 5) + 1
         is_http = group.get("HealthCheckProtocol", "").startswith("HTTP")
         return GroupBalancer(
             name=self._arn,
-            kind="aws-elb" if ":loadbalancer/app/" in arns[0] else "aws-nlb",
+            # Only an Application Load Balancer forwards HTTP, and it stops at once.
+            kind="aws-elb" if group.get("Protocol", "").startswith("HTTP") else "aws-nlb",
             drain_seconds=float(delay),
             health_seconds=checks * group.get("HealthCheckIntervalSeconds", 30),
             checks_readiness=is_http and _is_readiness(group.get("HealthCheckPath", "")),

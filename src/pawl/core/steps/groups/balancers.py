@@ -10,7 +10,7 @@ pawl deregisters a machine only while another one is healthy in the same load ba
 from __future__ import annotations
 
 import copy
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import cast
@@ -24,8 +24,7 @@ from pawl.core.model.events import EffectDone, EffectIntended
 from pawl.core.model.facts.groups import GroupBalancer, Machine, TargetState
 from pawl.core.ports.groups import BalancedDriver
 from pawl.core.rules.group_balancers import lag_seconds, other_balancers
-from pawl.core.steps import api_server
-from pawl.core.steps.control_plane_checks import can_drain
+from pawl.core.steps.control_plane_checks import SERVING, can_drain
 from pawl.core.steps.groups.control import GroupControl
 
 POLL_SECONDS = 5.0
@@ -85,7 +84,7 @@ async def _deregister(
     control: GroupControl,
     balancer: GroupBalancer,
     machine: Machine,
-    checks: list[Callable[[], Awaitable[Verdict]]],
+    checks: Sequence[gate.Check],
 ) -> None:
     async def has_other_target() -> Verdict:
         if _has_other(await _driver(control).targets(balancer.name), machine.id):
@@ -248,7 +247,7 @@ async def guard_endpoint(ctx: Context, control: GroupControl) -> None:
     while True:
         await ctx.sleep(POLL_SECONDS)
         with suppress(StepFailed, Unreachable):  # The step reports a lasting outage.
-            if (await ctx.observe(parts=api_server.SERVING)).has_api:
+            if (await ctx.observe(parts=SERVING)).has_api:
                 continue
             group, record = await control.describe(), control.unfinished
             old = set(control.progress.known) - {record.successor if record else ""}
