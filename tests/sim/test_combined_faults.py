@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+import re
+
 import pytest
 
 from pawl.cli import exit_codes
@@ -181,7 +184,15 @@ async def test_both_plans_of_a_repair_start_from_the_crashing_version() -> None:
     assert f"repair of {API} {NEW} -> {OLD} on cp-1, cp-2, cp-3" in drill.out
     report = " ".join(drill.out.rpartition("For details")[2].split())
     assert f"{API} on cp-1" in report.partition("recovered during the preceding repair")[0]
-    assert "recovered during the preceding repair" in report
+    assert report.count("recovered during the preceding repair") == 1
+    assert "Protect the etcd snapshots" in report  # The repair took one.
+    repair = re.findall(r"For details: pawl report (\S+)", drill.out)[0]
+    await drill.pawl(f"report {repair} -o json")
+    rows = [row for row in json.loads(drill.out)["inventory"] if row["kind"] == "API server"]
+    assert [row["after"] for row in rows] == [OLD] * 3
+    await drill.wait(600)
+    await drill.pawl(f"plan --to {NEW}")
+    assert f"PAWL-P011  Kubernetes {NEW}: was rolled back on" in drill.out
 
 
 @virtual

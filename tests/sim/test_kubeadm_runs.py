@@ -10,7 +10,7 @@ from pawl.core.engine.runner import StopRequest
 from pawl.core.model.actions import UpgradeNode
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import Refused, StepFailed
-from pawl.core.model.events import StepDone, StepStarted, Waiting
+from pawl.core.model.events import StepDone, StepStarted, Waiting, of_type
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL
 from pawl.core.model.plan import Target
@@ -111,7 +111,7 @@ async def test_add_on_step_completes_when_all_new_pods_are_available() -> None:
     (done,) = (e.at for e in events if isinstance(e, StepDone) and e.step.startswith("add-ons/"))
     assert done >= cluster.world.add_ons[KUBE_PROXY].complete_at
     reported = [e.why for e in events if isinstance(e, Waiting) and "DaemonSet/kube-proxy" in e.why]
-    assert "kube-system/DaemonSet/kube-proxy: 5 of 6 new pods are available" in reported
+    assert "kube-system/DaemonSet/kube-proxy: 5 of 6 pods are updated" in reported
 
 
 @virtual
@@ -178,7 +178,11 @@ async def test_unhealthy_kube_proxy_fails_the_run_before_the_workers() -> None:
     cluster.world.add_ons[KUBE_PROXY].broken.add("1.37.0")
     result = await run_plan(cluster, build_plan(cluster, replace(FULL_UPGRADE, etcd="")))
     assert result.outcome == "failed"
-    assert "DaemonSet/kube-proxy: 0 of 6 new pods are available, with no progress" in result.why
+    assert "DaemonSet/kube-proxy: 0 of 6 pods are updated, and 1 pod is unavailable" in result.why
+    events = cluster.journal.events(result.run)
+    stalled_at = next(e.at for e in of_type(events, Waiting) if "1 pod is unavailable" in e.why)
+    assert "no progress for 300 s" in result.why
+    assert 300 <= result.at - stalled_at < 360  # in virtual time
     workers = {n.kubelet for n in cluster.state().nodes if n.name.startswith("worker-")}
     assert workers == {"1.36.0"}
 

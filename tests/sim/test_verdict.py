@@ -142,6 +142,8 @@ async def assert_all_agree(case: Case) -> None:
     report = json.loads(drill.out)
     summary = report["verdict"]["summary"]
     assert re.match(case.verdict, summary), summary
+    if report["outcome"] == "done":
+        assert [line for line in report["verdict"]["lines"] if ". " in line] == []
     if report["outcome"] != "done":
         return
     config = drill.workstation(case.workstation) / "pawl.yaml"

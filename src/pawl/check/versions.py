@@ -1,4 +1,4 @@
-"""Recommend the next Kubernetes version and upgrade date under three common upgrade policies.
+"""Recommend the next Kubernetes version, and compare three common upgrade policies.
 
   n+1   One minor version per quarter: small steps that stay close to the latest release.
   n+3   Three minor versions once a year, in one maintenance window. Workers are upgraded once,
@@ -23,7 +23,8 @@ from pawl.core.formats.icalendar import icalendar
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plural import counted
 from pawl.core.model.settings.schedule import Schedule
-from pawl.core.model.version import Minor
+from pawl.core.model.version import Minor, Version
+from pawl.core.model.version_table import NEWEST_TESTED, OLDEST_SUPPORTED
 from pawl.core.release_data.rows import Release, minor_sort_key
 from pawl.core.rules import skew
 from pawl.core.scheduling.windows import FOREVER, format_local_time, openings, zone_of
@@ -75,6 +76,13 @@ class Recommendation(msgspec.Struct, frozen=True, kw_only=True):
     window: str = ""
 
 
+class NextStep(msgspec.Struct, frozen=True, kw_only=True):
+    """The one recommendation for today. `command` is "" if pawl has nothing to plan."""
+
+    advice: str
+    command: str = ""
+
+
 class CalendarEvent(msgspec.Struct, frozen=True, kw_only=True, order=True):
     """An event in the release calendar. `certain` is false if the date is an estimate."""
 
@@ -96,6 +104,7 @@ class VersionAdvice(msgspec.Struct, frozen=True, kw_only=True):
     end_of_life: str
     days_left: int | None
     latest_patch: str
+    next_step: NextStep
     choices: tuple[Recommendation, ...]
     calendar: tuple[CalendarEvent, ...]
 
@@ -148,6 +157,7 @@ def advise(
         end_of_life=current_release.end_of_life,
         days_left=(end - now).days if end else None,
         latest_patch=current_release.latest,
+        next_step=_next_step(context, current),
         choices=choices,
         calendar=calendar,
     )
@@ -280,6 +290,49 @@ def _is_supported_on(day: date, row: Release) -> bool:
     return not row.end_of_life or row.end_of_life >= day.isoformat()
 
 
+def _next_step(context: _PolicyContext, current: str) -> NextStep:
+    """Recommend the smallest minor upgrade that ends on a supported version, or else a patch."""
+    row, now = context.current, context.now
+    if Minor.parse(row.minor) < OLDEST_SUPPORTED:
+        return NextStep(
+            advice=f"upgrade to {OLDEST_SUPPORTED} with the tool that installed the cluster. pawl "
+            "does not upgrade older versions."
+        )
+    # `pawl plan` refuses a version that it has not been tested with.
+    eligible = [
+        r
+        for r in context.eligible_minors(now)
+        if r.source != EXPECTED and Minor.parse(r.minor) <= NEWEST_TESTED
+    ]
+    if eligible:
+        supported = (r for r in eligible if _is_supported_on(now + END_OF_LIFE_MARGIN, r))
+        target = next(supported, eligible[-1])
+        release = target.latest or target.minor
+        path = ", ".join(r.minor for r in eligible[: eligible.index(target)])
+        advice = f"upgrade to {release}" + (f" by way of {path}, in one plan." if path else ".")
+        if target.end_of_life:
+            ends = "ends" if _is_supported_on(now, target) else "ended"
+            advice += f" Its support {ends} on {target.end_of_life}."
+        return NextStep(advice=advice, command=f"pawl plan --to {release}")
+    later = next(iter(context.newer_minors()), None)
+    outlook = ""
+    if later and context.ready(later) > now:
+        about = "about " if later.source == EXPECTED else ""
+        outlook = f" Check again for {later.minor} on {about}{context.ready(later)}."
+    elif later:
+        outlook = f" To upgrade to {later.minor}, install a newer version of pawl."
+    is_old_enough = (context.patch_age_days(row) or 0) >= context.ages.patch
+    if row.latest and is_old_enough and is_newer_patch(row.latest, current):
+        advice = f"upgrade to the patch release {row.latest}.{outlook}"
+        return NextStep(advice=advice, command=f"pawl plan --to {row.latest}")
+    return NextStep(advice=f"stay on {current}.{outlook}")
+
+
+def is_newer_patch(latest: str, current: str) -> bool:
+    """Return whether a release may be newer than `current`, which can be a minor version."""
+    return current.count(".") < 2 or Version.parse(latest) > Version.parse(current)
+
+
 def _quarters(now: date) -> list[date]:
     """Return the first day of each quarter that starts within the next year."""
     starts = [date(now.year + y, m, 1) for y in (0, 1) for m in (1, 4, 7, 10)]
@@ -291,11 +344,8 @@ def _quarterly(context: _PolicyContext) -> Recommendation:
     title = "one minor version each quarter (n+1)"
     for day in [now, *_quarters(now)]:
         if eligible := context.eligible_minors(day):
-            # Do not stop at an unsupported version; continue to the first supported one.
-            target = next((r for r in eligible if _is_supported_on(day, r)), eligible[-1])
+            target = eligible[0]
             reasons = _target_reasons(target, context)
-            if target is not eligible[0]:
-                reasons = (f"{eligible[0].minor} will also be out of support by then", *reasons)
             if day > now:
                 reasons = (
                     f"no version after {current.minor} meets the minimum age today",
@@ -383,16 +433,16 @@ def _supported(context: _PolicyContext) -> Recommendation:
 
 
 def _target_reasons(target: Release, context: _PolicyContext) -> tuple[str, ...]:
-    is_next = target is next(iter(context.newer_minors()))
-    label = "next minor version" if is_next else "next supported minor version"
     when = "expected on" if target.source == EXPECTED else "released"
-    out = [f"{target.minor} is the {label}, {when} {target.released}"]
+    out = [f"{target.minor} is the next minor version, {when} {target.released}"]
     if (age := context.patch_age_days(target)) is not None:
         minimum = context.ages.patch
         out.append(
             f"its latest patch {target.latest} is {counted(age, 'day')} old (minimum: {minimum})"
         )
-    if target.end_of_life:
+    if not _is_supported_on(context.now, target):
+        out.append(f"it has been out of support since {target.end_of_life}, so upgrade again soon")
+    elif target.end_of_life:
         out.append(f"it is supported until {target.end_of_life}")
     return tuple(out)
 

@@ -24,8 +24,10 @@ class PromptingScreen(RunScreen):
     The run keeps its Lease and keeps monitoring the cluster while the question is open.
     """
 
-    def __init__(self, output: str, plan: Plan, config: Path | None) -> None:
-        super().__init__(output)
+    def __init__(
+        self, output: str, plan: Plan, config: Path | None, *, has_summary: bool = False
+    ) -> None:
+        super().__init__(output, has_summary=has_summary)
         self._plan, self._config = plan, config
         self._waiting: Waiting | None = None
         self._changed = anyio.Event()

@@ -17,6 +17,7 @@ from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, resume_command
 from pawl.core.ports.journal import PREPARATION
 from pawl.output.live import Interval, LinePrinter, LiveView, Screen, screen_for
+from pawl.output.wrapping import wrap_for
 
 
 def exit_code(result: RunResult) -> int:
@@ -38,10 +39,15 @@ def abort_code(result: RunResult) -> int:
 
 
 class RunScreen(Progress):
-    """Displays a run's progress in the requested format, and other messages on standard error."""
+    """Displays a run's progress in the requested format, and other messages on standard error.
 
-    def __init__(self, output: str) -> None:
-        self._output = output
+    `has_summary` is true if the command ends with the summary of its last run's report.
+    """
+
+    def __init__(self, output: str, *, has_summary: bool = False) -> None:
+        self._output, self._has_summary = output, has_summary
+        self.printed_verdict = False
+        """Whether the verdict of the latest run has been printed."""
         self._view: Screen | None = None
         self._last_message = ""
         self._running = False
@@ -67,7 +73,7 @@ class RunScreen(Progress):
     def on_start(self, plan: Plan, done: frozenset[str]) -> None:
         self._view = screen_for(self._output, plan, set(done))
         self._view.open()
-        self._running = True
+        self._running, self.printed_verdict = True, False
 
     def event(self, event: AnyEvent) -> None:
         if self._view is not None:
@@ -104,10 +110,16 @@ class RunScreen(Progress):
         if outcome not in ENDED and result.run != PREPARATION:
             self.on_message(f"continue with: {resume_command(result.run, aborted=result.aborted)}")
 
+    def on_verdict(self, verdict: str, plan: Plan) -> None:
+        # Another run usually follows a repair, and the summary describes only that one.
+        if plan.is_repair or not self._has_summary:
+            self.on_message(verdict)
+            self.printed_verdict = True
+
     def on_message(self, line: str) -> None:
         """Print a message on standard error, unless it repeats the previous one."""
         if line != self._last_message:
-            LinePrinter(sys.stderr).print_line(line)
+            LinePrinter(sys.stderr).print_line(wrap_for(sys.stderr, line))
         self._last_message = line
 
 

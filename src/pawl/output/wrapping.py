@@ -6,6 +6,7 @@ import re
 import shutil
 import sys
 import textwrap
+from typing import TextIO
 
 MAX_TEXT_WIDTH = 110
 _COMMAND = re.compile(r"`[^`]*`|(?<=: )pawl (?:approve|check|plan|rollback|runs?) .*")
@@ -40,8 +41,13 @@ def wrap_sentences(message: str, width: int) -> str:
     return "\n".join(wrap(line, width) if _SENTENCE.search(line) else line for line in lines)
 
 
+def wrap_for(stream: TextIO, message: str) -> str:
+    """Wrap the sentences of a message if the stream is a terminal."""
+    if not stream.isatty():
+        return message
+    return wrap_sentences(message, shutil.get_terminal_size().columns)
+
+
 def print_error(message: str) -> None:
     """Print a message on standard error, and wrap it if that is a terminal."""
-    if sys.stderr.isatty():
-        message = wrap_sentences(message, shutil.get_terminal_size().columns)
-    print(message, file=sys.stderr)
+    print(wrap_for(sys.stderr, message), file=sys.stderr)

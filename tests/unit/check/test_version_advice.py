@@ -15,6 +15,7 @@ from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, EtcdMember, Node
 from pawl.core.model.settings.schedule import Freeze, Schedule, Window
 from pawl.core.model.version import Minor
+from pawl.core.model.version_table import NEWEST_TESTED, OLDEST_SUPPORTED
 from pawl.core.release_data.rows import Release
 from pawl.core.release_data.store import default_release_data
 from pawl.core.rules.versions import running
@@ -66,9 +67,43 @@ def test_unsupported_cluster_upgrades_now_to_a_supported_minor() -> None:
     assert advice.days_left is not None
     assert advice.days_left < 0
     rows = (row("1.33", "2025-04-23", "2026-06-28", "1.33.13", "2026-06-11"), *ROWS)
-    quarter = advise(rows, "1.33", "2026-11-24", "2026-10-28").choices[0]
-    assert quarter.target == "1.35.10"
-    assert "1.34 will also be out of support" in quarter.reasons[0]
+    advice = advise(rows, "1.33", "2026-11-24", "2026-10-28")
+    assert advice.next_step.command == "pawl plan --to 1.35.10"
+    assert advice.choices[0].target == "1.34.13"  # n+1 is always one minor version.
+    assert "out of support since 2026-10-28" in advice.choices[0].reasons[-1]
+
+
+@pytest.mark.parametrize(
+    ("current", "today", "last_line"),
+    [
+        ("1.35.3", "2026-11-24", "    pawl plan --to 1.36.6"),
+        ("1.34.1", "2027-02-10", "    pawl plan --to 1.36.6"),  # 1.35 has 18 days left.
+        ("1.36.1", "2026-09-01", "Recommendation: stay on 1.36.1. Check again for 1.37 on"),
+        ("1.37.0", "2026-11-24", "    pawl plan --to 1.37.2"),
+        ("1.37.0", "2026-10-28", "Recommendation: stay on 1.37.0."),  # The patch is too young.
+        ("1.37.2", "2026-11-24", "Recommendation: stay on 1.37.2. Check again for 1.38 on about"),
+        ("1.37.2", "2027-06-01", "Recommendation: stay on 1.37.2. To upgrade to 1.38, install"),
+    ],
+)
+@pytest.mark.parametrize("details", [False, True])
+def test_output_ends_with_one_recommendation(
+    current: str, today: str, last_line: str, details: bool
+) -> None:
+    text = render_text(advice_for(current, today), details=details)
+    assert text.splitlines()[-1].startswith(last_line)
+    assert text.count("Recommendation") == 1
+    assert ("(n+3)" in text) is details
+
+
+def test_recommended_command_names_a_version_that_pawl_plans() -> None:
+    data = default_release_data()
+    for release in (r for r in data.releases if r.project == "kubernetes"):
+        step = advise(data.releases, release.minor, "2028-01-01", data.as_of).next_step
+        minor = Minor.parse(release.minor)
+        if minor < OLDEST_SUPPORTED:
+            assert (step.command, "the tool that installed" in step.advice) == ("", True)
+        elif minor < NEWEST_TESTED:
+            assert minor < Minor.parse(step.command.split()[-1]) <= NEWEST_TESTED
 
 
 def test_three_minor_jump_is_explained_and_ends_on_a_supported_minor() -> None:
@@ -141,8 +176,8 @@ def test_new_minor_without_an_end_of_life_date_is_supported() -> None:
     new = row("1.38", "2026-12-16", "", "1.38.0", "2026-12-16")
     advice = advise((*ROWS, new), "1.37.2", "2027-05-01", "2027-05-01")
     assert (advice.choices[0].target, advice.choices[0].when) == ("1.38.0", "2027-05-01")
-    assert "out of support" not in render_text(advice)
-    assert "1.38.0, 136 days old, end of life unknown" in render_text(advice)
+    assert "out of support" not in render_text(advice, details=True)
+    assert "1.38.0, 136 days old, end of life unknown" in render_text(advice, details=True)
 
 
 def test_overdue_minor_is_still_only_expected() -> None:
@@ -228,9 +263,9 @@ def test_command_works_offline_and_shows_the_data_age(
     with pytest.raises(ConfigError, match=f"'{expected}' is not in the release data"):
         command(current=expected, at=day)
     capsys.readouterr()
-    command(current=newest, at=day)
+    command(current=newest, at=day, details=True)
     assert f"{expected} is the next minor version, expected on" in capsys.readouterr().out
-    assert "expected on 2026-12-25" in render_text(advice_for("1.37"))
+    assert "expected on 2026-12-25" in render_text(advice_for("1.37"), details=True)
     with pytest.raises(ConfigError, match="from 0 to 3650"):
         command(current="1.36", min_age=10**12)
     with pytest.raises(ConfigError, match="--current"):

@@ -56,7 +56,7 @@ def require_promotable(
             f"versions file specifies {versions_file.format_versions(versions)}"
         )
     if report.outcome != "done":
-        reasons.append(f"run {report.run} in {name}: {report.verdict.summary}")
+        reasons.append(f"run {report.run} in {name}: {report.verdict.text()}")
     reasons += _promotion_blockers(reports, accepted)
     if source.config.store and (
         clock_error := shared_database(source.config.store).clock_skew_error()

@@ -3,7 +3,7 @@ availability probes."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -15,6 +15,7 @@ from pawl.core.decision.cluster_status import accept_command
 from pawl.core.engine.run_journal import APPROVALS, read_run_outline, read_run_state
 from pawl.core.model.errors import JournalLost, PawlError
 from pawl.core.model.events import (
+    AnyEvent,
     Approved,
     RunStarted,
     VerdictRecorded,
@@ -145,6 +146,22 @@ def report_on(cluster: Cluster, run: str = "") -> Report:
     return _report_builder(cluster, run)()
 
 
+def _preceding_repairs(
+    journal: Journal, earlier_runs: Sequence[str], plan: Plan
+) -> Iterator[tuple[Plan, Sequence[AnyEvent]]]:
+    """Yield the plan and the events of the repairs for the same versions just before a run."""
+    for run in earlier_runs:
+        try:
+            earlier = journal.plan(read_run_outline(journal, run).plan, past=True)
+        except JournalLost:
+            raise
+        except (KeyError, PawlError):  # the plan is missing or damaged
+            return
+        if not (earlier.is_repair and earlier.releases.items() & plan.releases.items()):
+            return
+        yield earlier, journal.events(run)
+
+
 def _report_builder(cluster: Cluster, run: str) -> Callable[[], Report]:
     """Read the journal, and return a function that reads the prober's records and builds the
     report. Only that function may run in another thread, because SQLite connections cannot."""
@@ -164,8 +181,9 @@ def _report_builder(cluster: Cluster, run: str) -> Callable[[], Report]:
         if e.run == chosen or (isinstance(e, Approved) and e.digest == plan.digest)
     ]
     rehearsal = fold(e for e in written if e.run == APPROVALS).rehearsals.get(plan.digest)
+    repairs = list(_preceding_repairs(journal, runs[runs.index(chosen) + 1 :], plan))
     if cluster.prober is None:
-        return partial(build, plan, relevant_events, None, rehearsal)
+        return partial(build, plan, relevant_events, None, rehearsal, repairs)
     start, end = measurement_window(relevant_events, started.at)
     earlier = (journal.events(r)[-1].at for r in runs[runs.index(chosen) + 1 :][:1])
     before = baseline_interval(events, max(earlier, default=0.0))
@@ -176,4 +194,4 @@ def _report_builder(cluster: Cluster, run: str) -> Callable[[], Report]:
         announced = RunOutages(plan, events).announced_windows()
         return measure_while_connected(read, start, end, before, announced)
 
-    return lambda: build(plan, relevant_events, measured(), rehearsal)
+    return lambda: build(plan, relevant_events, measured(), rehearsal, repairs)

@@ -80,7 +80,7 @@ async def execute_run(
         return result
     report = await record_verdict(cluster, run)
     if report.verdict.result != "done" or report.recoveries:
-        progress.on_message(f"{report.verdict.summary}\nFor details: pawl report {run}")
+        progress.on_verdict(f"{report.verdict.text()}\nFor details: pawl report {run}", plan)
     is_unresolved = any(each.is_unresolved for each in report.recoveries)
     if is_unresolved and (
         rest := control_plane_rollback(plan, read_run_state(cluster.journal, run))

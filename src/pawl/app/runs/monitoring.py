@@ -66,6 +66,9 @@ class _Monitor(Progress):
         _log.info("%s", line)
         self._progress.on_message(line)
 
+    def on_verdict(self, verdict: str, plan: Plan) -> None:
+        self._progress.on_verdict(verdict, plan)
+
     def enter(self, phase: str, now: float) -> None:
         self._phase, self._phase_started = phase, now
 

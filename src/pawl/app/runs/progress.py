@@ -55,6 +55,10 @@ class Progress(RunListener):
         """Handle a status message that is not recorded in the run's journal, such as a message
         about the availability probes."""
 
+    def on_verdict(self, verdict: str, plan: Plan) -> None:
+        """Handle the verdict of a completed run that had problems or began with an outage."""
+        self.on_message(verdict)
+
     def heartbeat(self, now: float, activity: str) -> None:
         """Receive the current activity and its duration, every few seconds. `now` is Unix time."""
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import ClassVar, Literal
 
 import msgspec
@@ -28,6 +29,7 @@ class LintFinding(Finding, frozen=True, kw_only=True):
         fixable: Whether `--fix` can make the change.
         grade: The strength of the evidence from a live cluster, or "" for a manifest.
         evidence: The supporting evidence, one sentence per item.
+        objects: The number of objects, if the finding stands for those that are not listed.
     """
 
     code: str = msgspec.field(name="rule")
@@ -49,6 +51,7 @@ class LintFinding(Finding, frozen=True, kw_only=True):
     fixed: bool = False
     grade: Grade = ""
     evidence: tuple[str, ...] = ()
+    objects: int | msgspec.UnsetType = msgspec.UNSET
 
     def __post_init__(self) -> None:
         name = f"{self.namespace}/{self.name}" if self.namespace else self.name
@@ -110,9 +113,9 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def verdict(self) -> str:
-        blockers = sum(f.effective_severity is Severity.BLOCKER for f in self.findings)
-        warnings = sum(f.effective_severity is Severity.WARNING for f in self.findings)
-        waived = sum(bool(f.waived) for f in self.findings)
+        blockers = _total(f for f in self.findings if f.effective_severity is Severity.BLOCKER)
+        warnings = _total(f for f in self.findings if f.effective_severity is Severity.WARNING)
+        waived = _total(f for f in self.findings if f.waived)
         fixed = sum(f.fixed for f in self.findings)
         parts = [counted(blockers, "blocker"), counted(warnings, "warning")]
         parts += [f"{waived} waived"] * bool(waived) + [f"{fixed} fixed"] * bool(fixed)
@@ -128,14 +131,19 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
         """
         if len(self.findings) <= SUMMARY_THRESHOLD:
             return ()
-        paths_by_type: dict[tuple[str, str], list[str]] = {}
+        groups: dict[tuple[str, str], list[LintFinding]] = {}
         for f in self.findings:
-            paths_by_type.setdefault((f.code, f"{f.api_version} {f.kind}"), []).append(f.path)
-        lines = sorted(paths_by_type.items(), key=lambda item: (-len(item[1]), item[0]))
-        return tuple(
-            f"{len(paths):5} {rule}: {api} ({counted(len(set(paths)), 'file')})"
-            for (rule, api), paths in lines
-        )
+            groups.setdefault((f.code, f"{f.api_version} {f.kind}"), []).append(f)
+        lines = []
+        for (rule, api), group in sorted(groups.items(), key=lambda g: (-_total(g[1]), g[0])):
+            files = "" if self.scope else f" ({counted(len({f.path for f in group}), 'file')})"
+            lines.append(f"{_total(group):5} {rule}: {api}{files}")
+        return tuple(lines)
+
+
+def _total(findings: Iterable[LintFinding]) -> int:
+    """Count findings, including the objects that a scan does not list."""
+    return sum(f.objects or 1 for f in findings)
 
 
 RULES = {

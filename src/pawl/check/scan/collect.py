@@ -154,6 +154,7 @@ class Collector:
                     f"{finding.message} ({self._groups[group] - MAX_LISTED_OBJECTS} more objects)"
                 ),
                 evidence=(f"last object: {finding.subject}", *finding.evidence),
+                objects=self._groups[group] - MAX_LISTED_OBJECTS,
             )
             for group, finding in self._last_unlisted.items()
         ]

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Annotated, Literal
 from cyclopts import Parameter
 
 from pawl.cli import exit_codes
-from pawl.cli.options import OUTPUT, Corrections
+from pawl.cli.options import OUTPUT, SWITCH, Corrections
 from pawl.cli.tabular import document
 from pawl.core.model.plural import counted
-from pawl.core.model.version import Version
+from pawl.output.wrapping import wrap_for
 
 if TYPE_CHECKING:
     from pawl.check.versions import VersionAdvice
@@ -52,10 +52,13 @@ def versions(
     refresh: Annotated[
         bool, Parameter(help="Check the official release site for newer patches.", negative=())
     ] = False,
+    details: Annotated[
+        bool, SWITCH, Parameter(help="Also show three upgrade policies and a one-year calendar.")
+    ] = False,
     corrections: Corrections = (),
     output: Annotated[Output, OUTPUT] = "text",
 ) -> int:
-    """Show the end-of-life date, each upgrade policy's recommendation, and a one-year calendar.
+    """Show when support for the current version ends, and recommend the next upgrade.
 
     Works offline from the release data, and shows the age of that data.
 
@@ -138,7 +141,7 @@ def versions(
         case "ics":
             out = to_icalendar(advice)
         case _:
-            out = render_text(advice)
+            out = wrap_for(sys.stdout, render_text(advice, details=details))
     sys.stdout.write(out)
     if refresh_error:
         return exit_codes.INCOMPLETE
@@ -146,8 +149,10 @@ def versions(
     return exit_codes.FINDINGS if is_unsupported else exit_codes.DONE
 
 
-def render_text(advice: VersionAdvice) -> str:
-    """Render the support status, the recommendations and the calendar as plain text."""
+def render_text(advice: VersionAdvice, *, details: bool = False) -> str:
+    """Render the support status and the recommendation. `details` adds policies and dates."""
+    from pawl.check.versions import is_newer_patch
+
     age = "newer than that date"
     if advice.age >= 0:
         age = f"{counted(advice.age, 'day')} old; update with --refresh"
@@ -164,9 +169,20 @@ def render_text(advice: VersionAdvice) -> str:
         out.append(
             f"  supported until {advice.end_of_life}, {counted(advice.days_left, 'day')} left"
         )
-    latest, is_minor_only = advice.latest_patch, advice.current.count(".") < 2
-    if latest and (is_minor_only or Version.parse(latest) > Version.parse(advice.current)):
-        out.append(f"  latest patch of this minor version: {latest}")
+    if advice.latest_patch and is_newer_patch(advice.latest_patch, advice.current):
+        out.append(f"  latest patch of this minor version: {advice.latest_patch}")
+    if details:
+        out += _policies_and_calendar(advice)
+    else:
+        out.append("Add --details to compare upgrade policies and see the release calendar.")
+    out += ["", f"Recommendation: {advice.next_step.advice}"]
+    if advice.next_step.command:
+        out.append(f"    {advice.next_step.command}")
+    return "\n".join(out) + "\n"
+
+
+def _policies_and_calendar(advice: VersionAdvice) -> list[str]:
+    out = []
     for choice in advice.choices:
         when = f" on {choice.when}" if choice.when > advice.today else " now" if choice.when else ""
         head = f"{choice.target}{when}" if choice.target else "nothing to do"
@@ -181,4 +197,4 @@ def render_text(advice: VersionAdvice) -> str:
     out += ["", "Next 12 months:"]
     for event in advice.calendar:
         out.append(f"  {event.day}{'' if event.certain else ' (expected)'}  {event.title}")
-    return "\n".join(out) + "\n"
+    return out

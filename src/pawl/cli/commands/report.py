@@ -57,15 +57,15 @@ async def report(
         print(_render_all(run_report)[output], end="")
     else:
         write_report(run_report, out)
-        print(run_report.verdict.summary)
+        print(run_report.verdict.text())
         print(f"Report: {out / 'report.html'} (also .md, .json and .svg)")
     return exit_codes.BY_RESULT[run_report.verdict.result]
 
 
-def print_summary(run_report: Report) -> None:
+def print_summary(run_report: Report, *, verdict: bool = True) -> None:
     """Print the summary of a report, and the command that shows the full report."""
     print()
-    print_markdown(markdown.render(run_report, summary=True))
+    print_markdown(markdown.render(run_report, summary=True, verdict=verdict))
     print(f"\nFull report: pawl report {run_report.run}")
 
 

@@ -162,18 +162,20 @@ async def rollback(
                 file=stream,
             )
             return 0
+        has_summary = output != "json" and not restore
+        screen = RunScreen(output, has_summary=has_summary)
         async with run_notifications(session, rollback_plan.digest):
             result = await run_rollback(
                 session,
                 selection.run,
                 rollback_plan,
                 by=current_operator(),
-                progress=RunScreen(output),
+                progress=screen,
                 stop_listener=stop_on_signals,
                 probe=probe,
             )
-        if result.done and output != "json" and not restore:
-            print_summary(report_on(session, result.run))
+        if result.done and has_summary:
+            print_summary(report_on(session, result.run), verdict=not screen.printed_verdict)
         return exit_code(result)
 
 

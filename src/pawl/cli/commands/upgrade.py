@@ -223,7 +223,7 @@ async def _reach(
 async def _run_and_report(
     plan: Plan, goal: Goal, options: Options, config: Path | None, rehearse: bool | None
 ) -> int:
-    screen = PromptingScreen("table", plan, config)
+    screen = PromptingScreen("table", plan, config, has_summary=True)
     code = await screen.prompt_during(
         partial(run_in_windows, plan.digest, config, screen, wait=True, probe=options.probe)
     )

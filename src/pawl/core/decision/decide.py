@@ -222,7 +222,7 @@ def _may_start(
     if history.failures >= MAX_ATTEMPTS:
         return Halt(
             why=f"{step.id} failed {counted(history.failures, 'time')}. Last error: "
-            f"{history.last_failure} Fix the cause, then run `pawl run`.",
+            f"{history.last_failure.rstrip('.')}. Fix the cause, then run `pawl run`.",
             outcome="failed",
         )
     # A failure time in the future predates a clock correction, so the delay has already passed.

@@ -19,6 +19,7 @@ from pawl.core.model.events import (
     BaselineChanged,
     CoverageChanged,
     OutageChanged,
+    Waiting,
     of_type,
     outages,
 )
@@ -104,6 +105,9 @@ class ApplicationMonitor:
         self._evaluate()
         if self._tracker is not None and self._tracker.has_unrecorded_outage:
             # A run can stop right after an eviction, when the outage is too short to record yet.
+            record = self._run.record
+            why = "checking whether an application that has just lost its pods is down."
+            record.listener.event(Waiting(step="", why=why, **record.stamp()))
             await self._run.ports.clock.sleep(MIN_OUTAGE_SECONDS + DEBOUNCE_SECONDS)
         self._saved_at = -inf
         self._evaluate()

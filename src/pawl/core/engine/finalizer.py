@@ -14,7 +14,7 @@ from pawl.core.engine.run_scope import RunScope
 from pawl.core.engine.step_runner import ABORT_STEP, RECOVERY_STEP, StepRunner
 from pawl.core.model import run_state
 from pawl.core.model.errors import NEXT_ACTION, ArtifactError, StepFailed, Unreachable
-from pawl.core.model.events import RollbackAdvice, RunEnded
+from pawl.core.model.events import RollbackAdvice, RunEnded, StateObserved
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.redaction import redact_messages
 from pawl.core.model.run_state import RunState
@@ -70,6 +70,8 @@ class RunFinalizer:
         digest = self._plan.digest
         if has_ended and digest in dict(view.approvals):
             self._record.append(expired_approvals(digest, self._record.stamp()["at"]))
+        if outcome == "done" and self._plan.is_repair:  # It has no final verification.
+            ctx.record(StateObserved(when="after", state=self._cluster.state, **ctx.stamp()))
         ended = RunEnded(outcome=outcome, why=why, **self._record.stamp())
         self._record.append(ended)
         return redact_messages(ended)

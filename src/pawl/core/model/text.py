@@ -14,7 +14,8 @@ _CONTROL_CHARACTERS = re.compile(
     "[\x00-\x08\x0b-\x1f\x7f-\x9f"  # C0 but tab and newline, DEL, C1
     "\u061c\u200e\u200f\u2028-\u202e\u2066-\u206f"  # line separators, reading order (UAX #9)
     # Invisible characters.
-    "\u200b\u2060-\u2065\ufeff\ufff9-\ufffb\ud800-\udfff\U000e0000-\U000e007f]"
+    "\u200b\u2060-\u2065\ufeff\ufff9-\ufffb\ud800-\udfff\U000e0000-\U000e007f"
+    "\ufffe\uffff]"  # XML does not allow these.
 )
 _BREAKS = re.compile(r"(?<!\s)\s*[\n\t]\s*")
 """Matches a newline or tab with its surrounding whitespace. The lookbehind keeps matching linear,

@@ -6,6 +6,7 @@ The description of each indicator is a sentence of the verdict.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from textwrap import shorten
 
 from pawl.core.model.durations import format_duration
 from pawl.core.model.events import (
@@ -30,6 +31,7 @@ from pawl.core.verify.analysis.pack import not_passed
 SKIPPED_NODES = "skipped nodes"
 MAX_NAMED = 4
 """The number of subjects that one sentence of the verdict names. The report's notes list all."""
+MAX_ERROR_LENGTH = 120
 _RESULTS = {
     "healthy": ("is still down", "are still down"),
     "unknown": (
@@ -123,7 +125,8 @@ def remaining_problems(
                 name=name, value=str(len(subjects)), target="0", ok=False, description=text
             )
     for event in of_type(events, CoverageChanged)[-1:]:
-        if error := event.coverage.error.rstrip("."):
+        # The error lists every address that pawl has tried.
+        if error := shorten(event.coverage.error.rstrip("."), MAX_ERROR_LENGTH, placeholder=" …"):
             yield Indicator(
                 name="final application health",
                 value="not measured",

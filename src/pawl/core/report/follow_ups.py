@@ -32,6 +32,7 @@ def follow_ups(
     changes: Sequence[TemporaryChangeRow],
     *,
     completed: bool,
+    repairs: Sequence[tuple[Plan, Sequence[AnyEvent]]] = (),
 ) -> tuple[str, ...]:
     """Return what the operator still has to do after a run, the most urgent task first.
 
@@ -40,6 +41,7 @@ def follow_ups(
         events: The journal of the run.
         changes: The run's temporary changes.
         completed: Whether every step of the plan has completed.
+        repairs: The plan and the journal of each repair that the run continues.
     """
     tasks = [
         f"Restore SSH access to host {i.subject}. It was still unreachable when the run ended."
@@ -73,7 +75,12 @@ def follow_ups(
         tasks += _kubespray_tasks(plan, events, completed=completed, is_partial=is_partial)
     if completed:
         tasks += _after_completion(plan)
-    effects = [e.effect for e in events if isinstance(e, EffectDone)]
+    runs = [*repairs, (plan, events)]
+    codes = sorted({waiver.code for each, _ in runs for waiver in each.waivers})
+    if completed and codes:
+        kind = "rollback" if plan.is_rollback else "upgrade"
+        tasks.append(f"Remove the waivers that only this {kind} needed: {abbreviate(codes, 5)}.")
+    effects = [e.effect for _, journal in runs for e in of_type(journal, EffectDone)]
     if "renew-certificates" in effects:
         tasks.append("Replace your copies of admin.conf. They keep their old expiry date.")
     if "snapshot" in effects:
@@ -179,6 +186,3 @@ def _after_completion(plan: Plan) -> Iterator[str]:
         if f.has(Trait.LASTING) and f.severity is Severity.WARNING
     )
     yield from (f"{subject}: {text}" for subject, text in merge_similar(lasting))
-    if plan.waivers:
-        codes = sorted({waiver.code for waiver in plan.waivers})
-        yield f"Remove the waivers that only this upgrade needed: {abbreviate(codes, 5)}."

@@ -44,15 +44,23 @@ def _incidents(report: Report) -> list[str]:
     ]
 
 
-def render(report: Report, *, summary: bool = False) -> str:
+def _verdict(report: Report) -> list[str]:
+    first, *others = map(markdown, report.verdict.lines)
+    return [f"**{first}**", "", *(f"- {line}" for line in others), ""]
+
+
+def _tasks(report: Report) -> list[str]:
+    tasks = [f"- [ ] {with_commands(task)}" for task in report.follow_ups]
+    return ["## Follow-up tasks", "", *tasks, ""] if tasks else []
+
+
+def render(report: Report, *, summary: bool = False, verdict: bool = True) -> str:
     """Return the report of a run as Markdown. With `summary`, it has only the verdict, affected
-    applications, incidents, missed targets and follow-up tasks."""
-    lines = [
-        f"# {markdown(f'{report.cluster}: {report.goal}')}",
-        "",
-        f"**{markdown(report.verdict.summary)}**",
-        "",
-    ]
+    applications, incidents, missed targets and follow-up tasks. `verdict` is false if the reader
+    has just seen it."""
+    lines = [f"# {markdown(f'{report.cluster}: {report.goal}')}", ""]
+    if verdict:
+        lines += _verdict(report)
     lines += [
         f"Run `{report.run}`, plan `{report.plan[:12]}`, by {markdown(report.operator)}; "
         f"{format_run_time(report)}, {report.effects} changes, "
@@ -61,6 +69,7 @@ def render(report: Report, *, summary: bool = False) -> str:
     ]
     indicators, *other_tables = tables(report)
     if not summary:
+        lines += _tasks(report)
         lines += [f"## {indicators.title}", "", *table(indicators)]
     if report.applications:
         limit = MAX_SIMILAR_ROWS if summary else MAX_ROWS
@@ -72,10 +81,10 @@ def render(report: Report, *, summary: bool = False) -> str:
     if not summary:
         for t in other_tables:
             lines += [f"## {t.title}", "", *table(t)]
-        lines += ["## Notes", "", *(f"- {markdown(n)}" for n in notes(report)), ""]
-    if report.follow_ups:
-        lines += ["## Follow-up tasks", ""]
-        lines += [*(f"- [ ] {with_commands(task)}" for task in report.follow_ups), ""]
+        if remarks := notes(report):
+            lines += ["## Notes", "", *(f"- {markdown(n)}" for n in remarks), ""]
+    else:  # A terminal shows the end of the summary.
+        lines += _tasks(report)
     if report.kubespray_inventory:
         block = (single_line(line).replace("`", "'") for line in report.kubespray_inventory)
         lines += ["## Kubespray inventory", "", "```yaml", *block, "```", ""]

@@ -207,10 +207,12 @@ def build(
     events: Sequence[AnyEvent],
     measured: ProbeResults | None,
     rehearsal: Rehearsal | None = None,
+    repairs: Sequence[tuple[Plan, Sequence[AnyEvent]]] = (),
 ) -> Report:
     """Build the report for one run.
 
     `events` must contain the events of the run in order, including the approvals of its plan.
+    `repairs` has the plan and the events of each repair that this run continues.
     """
     started = next(e for e in events if isinstance(e, RunStarted))
     start, end = measurement_window(events, started.at)
@@ -249,8 +251,8 @@ def build(
     hosts = {ETCD: set(plan.source.members)}
     hosts[API_SERVER] = {server.host for server in before.api_servers} if before else set()
     opening = describe_outcome(plan, outcome, why, unplanned)
-    if outcome == "done" and after:
-        opening = " ".join([opening, *shrunken_pools(plan, after), *untested_nodes(run_events)])
+    if outcome == "done" and after and not plan.is_repair:  # A repair may not see the nodes.
+        opening = "\n".join([opening, *shrunken_pools(plan, after), *untested_nodes(run_events)])
     packs, skipped = _packs(events), end_state.skipped_nodes(plan, run_events, after)
     if outcome == "done":
         availability += end_state.remaining_problems(run_events, skipped, applications)
@@ -306,7 +308,9 @@ def build(
         packs=packs,
         incidents=tuple(unplanned),
         redundancy=redundancy(plan, run_events, measured, lost_hosts, hosts),
-        follow_ups=follow_ups(plan, run_events, changes, completed=outcome == "done"),
+        follow_ups=follow_ups(
+            plan, run_events, changes, completed=outcome == "done", repairs=repairs
+        ),
         kubespray_inventory=plan.kubespray_inventory if needs_inventory_lines else msgspec.UNSET,
         rehearsal=rehearsal,
     )

@@ -35,14 +35,21 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
             run has not ended, or if pawl could not verify the cluster afterward. A gap in the
             prober's measurements does not change it.
         ok: Whether the run met every target, or None if that is not known.
+        summary: The `lines`, joined by spaces.
+        lines: The statements of the verdict, the most important one first.
     """
 
     result: Result
     ok: bool | None
     summary: str
+    lines: tuple[str, ...]
     passed: tuple[str, ...]
     failed: tuple[str, ...]
     unmeasured: tuple[str, ...]
+
+    def text(self) -> str:
+        """Return the verdict for a terminal or a log, with one statement on each line."""
+        return "\n  - ".join(self.lines)
 
 
 def describe_kind(plan: Plan) -> str:
@@ -90,7 +97,7 @@ def describe_outcome(plan: Plan, outcome: Outcome, why: str, unplanned: Sequence
             ending = f"The run has not finished. {why}"
         case "failed":
             ending = f"The run stopped: {why.rstrip('.') or 'no reason was recorded'}."
-    return f"{ending} It had {summary(unplanned)}. So far:" if unplanned else f"{ending} So far:"
+    return f"{ending}\nIt had {summary(unplanned)}." if unplanned else ending
 
 
 def outage_incidents(rows: Sequence[Downtime]) -> Iterator[Incident]:
@@ -186,7 +193,7 @@ def build_verdict(
 
     Args:
         outcome: How the run ended.
-        opening: The first sentence of the verdict, which describes the outcome.
+        opening: The first lines of the verdict, which describe the outcome.
         figures: The evaluated indicators, without `availability`.
         measured: The prober's results, or None if it did not run.
         metric_failure: The failure that a metric check reported, or "". The upgrade may not have
@@ -195,9 +202,9 @@ def build_verdict(
         recovery: Whether a rollback has helped. The summary starts with it.
         ended_as: The outcome of the run's last `RunEnded` event.
     """
-    sentences = [opening, *(f"{f.description}." for f in availability)]
+    sentences = [*opening.split("\n"), *(f"{f.description}." for f in availability)]
     if recovery is not None:
-        sentences.insert(0, f"{recovery.description}.")
+        sentences[:0] = (f"{sentence}." for sentence in recovery.description.split(". "))
         availability = [recovery, *availability]
     ordered = sorted(figures, key=lambda f: not f.data_integrity)
     if worst := [f.description for f in ordered if f.ok is False]:
@@ -235,6 +242,7 @@ def build_verdict(
         result=result,
         ok=good,
         summary=" ".join(sentences),
+        lines=tuple(sentences),
         passed=passed,
         failed=missed,
         unmeasured=missing,

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from functools import partial
 
 from pawl.core.engine import gate
-from pawl.core.engine.context import POLL_SECONDS, Context
+from pawl.core.engine.context import POLL_SECONDS, Context, poll_pause
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.formats.chart_diffs import Diff, fields_of, unannounced
 from pawl.core.model.actions import ApplyCrds, InstallAddOn, SetAddOnImages, UpgradeAddOns
@@ -407,7 +407,7 @@ async def _wait_for_rollout(
     """Wait until the workload's rollout is complete on all nodes but the skipped ones.
 
     If such nodes stall the rollout of kube-proxy, pawl replaces its pods, or returns a note if it
-    `may_lag` behind. Raises `StepFailed` if no new pod becomes available for
+    `may_lag` behind. Raises `StepFailed` if the rollout makes no progress for
     `timeouts.daemonsets_ready` seconds. `limits` is the concurrency of kube-proxy in each pool.
     """
     attempted: dict[str, set[str]] = {}
@@ -427,12 +427,22 @@ async def _wait_for_rollout(
         return None if add_on.is_rolled_out(dead) else reason
 
     every = INSTANCE_POLL_SECONDS if workload.split("/")[1] == HELM_RELEASE else POLL_SECONDS
-    seconds, previous = ctx.timeouts.daemonsets_ready, ""
-    while seconds and (reason := await ctx.poll(blocker, seconds, every)):
-        await ctx.observe_all()  # A node may have failed during the rollout.
+    seconds = ctx.timeouts.daemonsets_ready
+    progressed_at = ctx.now()
+    seen: set[str] = set()  # A crash loop alternates between two states, which is not progress.
+    while seconds and (reason := await blocker()):
+        ctx.waiting(reason)
         reason = reason.removesuffix(proxy_rollout.SUSPENDED)
-        if reason != previous:
-            previous = reason
+        if reason not in seen:
+            seen.add(reason)
+            progressed_at = ctx.now()
+        if (waited := ctx.now() - progressed_at) < seconds:
+            await ctx.sleep(poll_pause(every, waited))
+            continue
+        known_dead = set(ctx.exclusion().dead_nodes)
+        await ctx.observe_all()
+        if set(ctx.exclusion().dead_nodes) - known_dead:  # It has failed during the rollout.
+            progressed_at = ctx.now()
             continue
         namespace, kind, name = reason.partition(": ")[0].split("/")
         remedy = f"Check `kubectl -n {namespace} describe {kind.lower()}/{name}`"

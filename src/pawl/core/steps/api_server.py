@@ -398,5 +398,5 @@ async def _wait_for_restart_by_kubelet(ctx: Context, host: str) -> None:
 def pending_restart_reason(host: str, name: str, state: ClusterState) -> str | None:
     """Return a reason to wait if a static pod is older than its kubelet, or None."""
     if state.installed(host, name).since < state.installed(host, "kubelet").since:
-        return f"the kubelet on {host} may still restart {name}."
+        return f"the kubelet on {host} may still restart {name} (up to {FILE_CHECK_SECONDS:g} s)."
     return None

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.facts.charts import RevertedEdit
 from pawl.core.model.facts.images import version_of
-from pawl.core.model.facts.workloads import AddOn, HelmRelease, Images
+from pawl.core.model.facts.workloads import AddOn, HelmRelease, Images, describe_rollout
 
 SECONDS_PER_POD = 12.0
 """The time to replace one pod, as measured for kube-proxy in the lab."""
@@ -70,13 +70,14 @@ class SimAddOn:
         if self.complete_at and dead >= self.max_unavailable:
             outdated = pods - sum(at <= now for at in self.deleted.values())
         remaining = max(outdated, dead)
-        status = f"{self.workload}: {pods - remaining} of {pods} new pods are available"
+        unready = dead + (self.complete_at == inf)
+        status = describe_rollout(self.workload, pods - outdated, pods, unready)
         return AddOn(
             workload=self.workload,
             images=self.images,
             rolling=status if remaining else "",
             externally_managed=self.externally_managed,
-            unready=dead + (self.complete_at == inf) if is_daemonset else 0,
+            unready=unready if is_daemonset else 0,
             outdated=outdated if is_daemonset else 0,
             instances=self.instances,
             helm=self.helm and self._observe_release(self.helm),

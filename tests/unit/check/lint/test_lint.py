@@ -653,6 +653,12 @@ def test_manifest_cannot_inject_lines_into_a_log() -> None:
     assert ElementTree.fromstring(render.junit(one)).get("failures") == "1"
 
 
+def test_junit_is_valid_xml_with_characters_that_xml_forbids() -> None:
+    linter = Linter(ManifestChecker(ReleaseData(None), "1.25"))
+    linter.data(CRONJOB.encode(), "".join(map(chr, (*range(1, 32), 0xDC80, 0xFFFE, 0xFFFF))))
+    assert ElementTree.fromstring(render.junit(report(linter))).get("failures") == "1"
+
+
 def test_file_name_cannot_inject_a_junit_attachment() -> None:
     """Jenkins publishes any file on the agent that test output names with this marker."""
     linter = Linter(ManifestChecker(ReleaseData(None), "1.24"))

@@ -223,9 +223,12 @@ def test_thousands_of_one_kind_are_counted_not_listed() -> None:
         cronjob(managed_fields_entry("operator", REMOVED), name=f"job-{n}")
         for n in range(MAX_LISTED_OBJECTS + 50)
     ]
-    findings = collected(*SERVED, *many).findings()
+    report = collected(*SERVED, *many).report()
+    findings = report.findings
     assert len(findings) == MAX_LISTED_OBJECTS + 1
     assert any("50 more objects" in f.message for f in findings)
+    assert report.summary == (f"  150 {findings[0].code}: {REMOVED} CronJob",)
+    assert " 150 " in report.verdict
 
 
 def test_unread_source_makes_the_report_incomplete() -> None:

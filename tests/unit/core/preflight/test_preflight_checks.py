@@ -449,13 +449,13 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     (
         "N012",
         B,
-        cluster_with(add_ons=(cni("v1.0.0", f"{CNI}: 2 of 3 new pods are available"),)),
+        cluster_with(add_ons=(cni("v1.0.0", f"{CNI}: 2 of 3 pods are updated"),)),
         TARGET,
     ),
     (
         "N012",
         W,
-        cluster_with(add_ons=(cni("v2.0.0", f"{CNI}: 2 of 3 new pods are available"),)),
+        cluster_with(add_ons=(cni("v2.0.0", f"{CNI}: 2 of 3 pods are updated"),)),
         TARGET,
     ),
     ("W000", B, cluster_with(), TARGET),

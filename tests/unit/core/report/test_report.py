@@ -91,11 +91,12 @@ def test_successful_verdict_claims_only_the_measured_writes() -> None:
     )
 
 
-def test_indicators_directly_follow_the_verdict() -> None:
+def test_tasks_and_indicators_directly_follow_the_verdict() -> None:
     report = _measured(before=5.0, during=5.0)
     page = html.render(report)
     assert page.index('class="tiles"') < page.index("<h2")
-    assert markdown.render(report).split("\n## ")[1].startswith("Indicators")
+    assert markdown.render(report).split("\n## ")[2].startswith("Indicators")
+    assert markdown.render(report).split("\n## ")[1].startswith("Follow-up tasks")
 
 
 def test_failed_request_determines_the_verdict() -> None:
@@ -289,7 +290,8 @@ def test_unjournaled_revert_counts_once_its_step_is_done() -> None:
 def test_all_formats_contain_the_verdict_and_html_is_self_contained() -> None:
     report = model.build(PLAN, run(), None)
     page, text = html.render(report), markdown.render(report)
-    assert report.verdict.summary in text
+    first, *others = report.verdict.lines
+    assert {f"**{first}**", *(f"- {line}" for line in others)} <= set(text.splitlines())
     assert "No prober was running" in page
     assert "<b>caught up</b>" not in page
     assert not any(word in page for word in ("http://", "https://", "<script", "@import", "src="))

@@ -6,7 +6,7 @@ from msgspec import UNSET
 
 from pawl.core.adapters.kube.objects import WorkloadObject, WorkloadSpec
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
-from pawl.core.model.facts.workloads import AddOn, Images
+from pawl.core.model.facts.workloads import AddOn, Images, describe_rollout
 from pawl.core.model.plural import counted
 
 ADDON_MANAGER_LABEL = "addonmanager.kubernetes.io/mode"
@@ -16,15 +16,15 @@ ADDON_MANAGER_LABEL = "addonmanager.kubernetes.io/mode"
 def rollout_blocker(kind: str, workload: WorkloadObject) -> str | None:
     """Return why a workload's rollout is incomplete, or None if it is complete."""
     status, desired = workload.status, workload.spec.desired_replicas
-    available = min(status.updated_replicas, status.available_replicas)
+    updated, available = status.updated_replicas, status.available_replicas
     if kind == "DaemonSet":
         desired = status.desired_scheduled
-        available = min(status.updated_scheduled, status.number_ready)
+        updated, available = status.updated_scheduled, status.number_ready
     name = f"{workload.metadata.namespace}/{kind}/{workload.metadata.name}"
     if status.observed_generation < workload.metadata.generation:
         return f"{name}: its controller has not observed the change yet"
-    if available < desired:
-        return f"{name}: {available} of {desired} new pods are available"
+    if min(updated, available) < desired:
+        return describe_rollout(name, updated, desired, max(desired, status.replicas) - available)
     if status.replicas > status.updated_replicas:
         old_pods = status.replicas - status.updated_replicas
         return f"{name}: {counted(old_pods, 'old pod', 'are')} still there"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import UNSET, UnsetType
 
 from pawl.core.model.facts.fact import Fact
+from pawl.core.model.plural import counted
 
 
 class DisruptionBudget(Fact, frozen=True, kw_only=True):
@@ -118,3 +119,12 @@ class AddOn(Fact, frozen=True, kw_only=True):
     def is_rolled_out(self, dead_nodes: int) -> bool:
         """Return whether the rollout is complete, except for one pod on each dead node."""
         return not self.rolling or 0 < max(self.unready, self.outdated) <= dead_nodes
+
+
+def describe_rollout(workload: str, updated: int, desired: int, unavailable: int) -> str:
+    """Describe an incomplete rollout. Kubernetes does not count the pods that are both updated and
+    available, so this does not claim that an updated pod works."""
+    progress = f"{workload}: {updated} of {desired} pods are updated"
+    if unavailable <= 0:
+        return progress
+    return f"{progress}, and {counted(unavailable, 'pod', 'are')} unavailable"

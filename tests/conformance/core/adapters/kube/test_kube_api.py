@@ -327,7 +327,7 @@ async def test_daemonset_rollout_is_reported_until_it_completes(
     await client.send("POST", sets, {"metadata": {"name": "proxy"}, "spec": spec}, IgnoredResponse)
     assert "has not observed the change yet" in await rolled_out()
     counts = {"currentNumberScheduled": 3, "numberMisscheduled": 0, "desiredNumberScheduled": 3}
-    for updated, ready, expected in ((1, 3, "1 of 3"), (3, 2, "2 of 3"), (3, 3, "")):
+    for updated, ready, expected in ((1, 3, "1 of 3"), (3, 2, "1 pod is unavailable"), (3, 3, "")):
         now = {"numberReady": ready, "updatedNumberScheduled": updated}
         body = {"status": {"observedGeneration": 1, **counts, **now}}
         await client.send("PATCH", f"{sets}/proxy/status", body, IgnoredResponse, patch=True)
