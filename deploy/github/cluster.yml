@@ -40,6 +40,9 @@ jobs:
           ref: ${{ github.event.pull_request.head.sha }} # the reviewed commit, even if the branch has moved
           fetch-depth: 0
           persist-credentials: false
+          clean: false
+      # The apply job uses the same directory, so clean it in the same way.
+      - run: git clean --quiet -ffdx --exclude='**/.terraform/*/'
       - id: plan
         run: pawl gitops plan "envs/$ENV" > plan.md
         env:

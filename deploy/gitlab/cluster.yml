@@ -4,6 +4,8 @@
 # root access to that environment's machines. In the project's settings:
 #   - Protect `main`, and prevent approval by a merge request's author.
 #   - Protect the environment `prod` with approvals, and do not let the pipeline's triggerer approve.
+#   - Under CI/CD > Variables, set "Minimum role to use pipeline variables" to Maintainer. The plan job needs
+#     the variable PLAN, and new namespaces on GitLab.com allow nobody to set one.
 #   - Tag the runners `pawl-dev` and `pawl-prod`, mark them as protected, disable untagged jobs, and give each
 #     the keys of its environment only.
 .environments:

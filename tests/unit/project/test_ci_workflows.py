@@ -109,6 +109,14 @@ def test_gitlab_plans_the_reviewed_commit_rather_than_a_branch(tmp_path: Path) -
     assert not any(is_accepted(other) for other in ("main", "HEAD", commit[:12], "--orphan=x", ""))
 
 
+def test_every_github_job_keeps_the_providers_of_a_running_apply() -> None:
+    jobs = yaml.safe_load(GITHUB.read_text())["jobs"]
+    for job in jobs.values():
+        checkout, cleanup, *_ = job["steps"]
+        assert checkout["with"]["clean"] is False
+        assert cleanup == jobs["apply"]["steps"][1]
+
+
 def test_prod_follows_dev_in_every_workflow() -> None:
     """Applying both at once would break prod before the problem is seen in dev."""
     apply = yaml.safe_load(GITHUB.read_text())["jobs"]["apply"]["strategy"]
