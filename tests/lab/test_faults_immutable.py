@@ -79,7 +79,9 @@ def test_template_that_does_not_boot_stops_at_the_canary(
         assert run.finish() == 4, run.diagnostics()
         assert "pawl reverted the surge, and the old machines keep serving." in run.why()
         assert "Fix the template, then run `pawl run`." in run.why()
+        assert f"pawl has published the template for {OLD} again" in run.why()
         aws.assert_settled(OLD)
+        aws.account.tofu("plan", "-detailed-exitcode", "-target=module.api")
         pawl("rollback", "--yes", "--no-probe")
     assert set(aws.nodes()) == nodes
     aws.account.tofu("plan", "-detailed-exitcode", "-target=module.api")

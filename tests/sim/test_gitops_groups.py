@@ -169,8 +169,9 @@ async def test_failed_canary_leaves_the_worker_template_and_can_be_reverted(tmp_
     reverted = await revert(dev.session(), dev.git, "dev", dev)
     assert reverted.change
     dev.repo.git("merge", "-q", reverted.change.branch)
-    assert "**rolls back**" in render_comment(await propose(dev.session(), "dev", dev))
-    assert [await dev.job(), await dev.job()] == ["done", ""]
+    assert "**aborts**" in render_comment(await propose(dev.session(), "dev", dev))
+    assert await dev.job() == ""
+    assert not unfinished_run(dev.cluster.journal)
     assert dev.groups["control-plane"].version == "1.36.0"
     assert_settled(dev.cluster)
 

@@ -16,7 +16,7 @@ from pawl.simulator.cluster import SimCluster, SimLock
 from pawl.simulator.journal import MemoryJournal
 from support.groups import ALL_ROLES
 from support.sim.group_runs import At, abort, changes, complete, kill, target_for
-from support.sim.groups import POLICY, assert_settled, grouped
+from support.sim.groups import POLICY, assert_settled, edit_template, grouped
 from support.sim.harness import (
     Crash,
     build_plan,
@@ -57,8 +57,7 @@ async def test_failed_canary_is_removed_and_resumes_after_a_fix(
     assert ended.outcome == "failed"
     assert message in ended.why
     assert ended.why.splitlines()[-1].startswith("Next: Fix the template")
-    assert "The template for 1.36.1 is still published" in ended.why
-    assert "To return to 1.36.0, run `pawl rollback run-1`." in ended.why
+    assert "pawl has published the template for 1.36.0 again" in ended.why
     assert {*group.revisions} == old
     assert not old & {
         *changes(cluster, "cordon"),
@@ -66,7 +65,7 @@ async def test_failed_canary_is_removed_and_resumes_after_a_fix(
     }
     assert_settled(cluster)
     setattr(group, field, healthy)
-    group.revision += 1
+    edit_template(group)
     resume(cluster)
     await complete(cluster, plan)
     assert_settled(cluster)
@@ -101,7 +100,8 @@ async def test_failed_canary_without_a_surge_is_replaced_again(
     assert "`pawl rollback`" in ended.why
     assert len(changes(cluster, "remove-machine")) == 1
     assert cluster.world.etcd.has_quorum()
-    group.boots, group.installs, group.revision = True, "", group.revision + 1
+    group.boots, group.installs = True, ""
+    edit_template(group)
     if remedy == "resume":
         resume(cluster)
         await complete(cluster, plan)

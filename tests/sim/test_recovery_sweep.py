@@ -19,6 +19,7 @@ from pawl.simulator.group import FAILED_PLAN
 from pawl.simulator.kubernetes.pods import Deployment
 from support.sampling import sampled
 from support.sim.drill import API, CONTROL_PLANE, NEW, OLD, Drill
+from support.sim.groups import edit_template
 from support.sim.harness import virtual
 from support.sim.recovery import (
     ROLL_BACK,
@@ -388,7 +389,7 @@ async def test_advice_recovers_from_a_dead_successor_and_a_failing_terraform(cas
         assert group.launches == 1
         line, group.can_plan = next_command(), True
     if not group.boots and direction == "resume":
-        group.revision += 1  # The operator fixes the template.
+        edit_template(group)
     group.boots = True
     wanted = new if direction == "resume" else old
 

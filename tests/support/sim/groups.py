@@ -9,6 +9,7 @@ from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig, TimeoutConfig
 from pawl.simulator.cluster import SimCluster
+from pawl.simulator.group import SimGroup
 from pawl.simulator.kubernetes.pods import SimNode
 from support.groups import ALL_ROLES, Replacing
 
@@ -44,6 +45,12 @@ def grouped(
     for role in roles or ALL_ROLES:
         cluster.add_group(role, surge=surge)
     return cluster
+
+
+def edit_template(group: SimGroup) -> None:
+    """Change the template's code, so that every version gets a new revision."""
+    group.revision = max([group.revision, *group.published.values()]) + 1
+    group.published.clear()
 
 
 def assert_settled(cluster: SimCluster, size: int = 3) -> None:

@@ -60,6 +60,9 @@ class StepExecutor(Protocol):
     async def delete_test_pods(self, ctx: Context, /) -> list[str]:
         """Delete the objects that an interrupted pod network check left in the cluster."""
 
+    async def withdraw_templates(self, ctx: Context, /) -> list[str]:
+        """Publish the previous template of each group whose canary has failed."""
+
     async def restore_groups(self, ctx: Context, /) -> list[str]:
         """Restore the settings of the machine groups, such as suspended scaling processes."""
 

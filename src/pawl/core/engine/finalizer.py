@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+
 from pawl.core.decision import dead_workers
 from pawl.core.decision.pending_hooks import pending_hook_notes
 from pawl.core.engine.context import Context, Interrupted
@@ -45,6 +47,8 @@ class RunFinalizer:
         if outcome != "done":
             why = _with_notes(why, *await self._recovery.restore_all(ctx))
             why = _with_notes(why, *await self._executor.revert_unfinished_steps(ctx))
+            failure = "Could not publish the previous template of a machine group"
+            why = _with_notes(why, *await self._try(self._executor.withdraw_templates, failure))
             if outcome in ("failed", "paused"):
                 advice = dead_workers.dead_worker_advice(
                     self._plan, self._record.view(), self._cluster.state, ctx.ports.config
@@ -62,7 +66,8 @@ class RunFinalizer:
                 ctx.record(RollbackAdvice(text=ctx.rollback_advice(), **ctx.stamp()))
         why = _with_notes(why, *await self._executor.delete_test_pods(ctx))
         if outcome != "aborted":
-            why = _with_notes(why, *await self._restore_groups())
+            failure = "Could not restore the settings of a machine group"
+            why = _with_notes(why, *await self._try(self._executor.restore_groups, failure))
         view, has_ended = self._record.view(), outcome in run_state.ENDED
         why = _with_notes(why, *pending_hook_notes(self._plan, view, has_ended=has_ended))
         self._watchers.finish()
@@ -76,16 +81,15 @@ class RunFinalizer:
         self._record.append(ended)
         return redact_messages(ended)
 
-    async def _restore_groups(self) -> list[str]:
-        """Restore the settings of the machine groups. A failure is returned as a message."""
+    async def _try(
+        self, cleanup: Callable[[Context], Awaitable[list[str]]], failure: str
+    ) -> list[str]:
+        """Run a cleanup with retries, and return its notes. `failure` introduces an error."""
+        step = self._steps.internal_step(RECOVERY_STEP)
         try:
-            return await self._steps.with_retries(
-                self._steps.internal_step(RECOVERY_STEP),
-                self._cluster.state,
-                self._executor.restore_groups,
-            )
+            return await self._steps.with_retries(step, self._cluster.state, cleanup)
         except (StepFailed, Unreachable) as error:
-            return [f"Could not restore the settings of a machine group: {error}"]
+            return [f"{failure}: {error}"]
 
     async def abort(self, view: RunState, state: ClusterState, why: str) -> RunEnded:
         """Abort the run and revert its temporary changes.

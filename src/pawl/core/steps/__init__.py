@@ -31,6 +31,7 @@ from pawl.core.steps.etcd_links import link_blocker
 from pawl.core.steps.executors import perform
 from pawl.core.steps.groups import outage_repair, rollout  # noqa: F401
 from pawl.core.steps.groups.control import restore_groups
+from pawl.core.steps.groups.withdrawal import withdraw_templates
 from pawl.core.steps.pod_network import delete_test_pods
 from pawl.core.steps.preflight import clock_blockers
 from pawl.core.steps.recovery import restore_components, revert_all, revert_unfinished_steps
@@ -47,4 +48,5 @@ __all__ = [
     "revert_unfinished_steps",
     "stage_ahead",
     "stage_files",
+    "withdraw_templates",
 ]

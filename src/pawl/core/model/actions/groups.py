@@ -22,6 +22,9 @@ IMAGES = "add-on-images"
 """The milestone that lists the add-on images before a control plane template is published."""
 ESTABLISHED = "established"
 """The milestone that extends `PlannedGroup.established`, with IDs separated by spaces."""
+WITHDRAWN = "withdrawn"
+"""The milestone of a publish step whose canary has failed. It stores the version that pawl has
+published instead, and is "" once the step's own version is published again."""
 LASTING_MILESTONES = (SUCCESSORS, REVISION, IMAGES, ESTABLISHED)
 """The milestones that are kept after their step is done, because later steps read them."""
 

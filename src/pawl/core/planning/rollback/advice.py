@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from pawl.core.model.actions import InstallAddOn, PublishTemplate, ReplaceMachine, UpgradeAddOns
 from pawl.core.model.actions.action import ComponentAction
+from pawl.core.model.actions.groups import WITHDRAWN
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
@@ -125,6 +126,9 @@ def published_template_notes(plan: Plan, view: RunState, state: ClusterState) ->
             continue
         if not (progress.done or (progress.attempts and action.command)):
             continue
+        if (withdrawn := progress.milestones.get(WITHDRAWN)) == action.source:
+            continue
+        is_certain = progress.done and not withdrawn
         rollback = path_after(action, state)
         if not action.changes_version:
             remedy = PREVIOUS_IMAGE.description
@@ -134,6 +138,6 @@ def published_template_notes(plan: Plan, view: RunState, state: ClusterState) ->
             first = "" if action.command else "revert the template and "
             remedy = f"To return to {action.source}, {first}run `pawl rollback {view.run}`."
         yield (
-            f"The template for {action.target} {'is still' if progress.done else 'may be'} "
+            f"The template for {action.target} {'is still' if is_certain else 'may be'} "
             f"published, so group {action.group} uses it for every new machine. {remedy}"
         )

@@ -34,6 +34,9 @@ async def publish_template(action: PublishTemplate, ctx: Context) -> str:
     # A command can reset the group's size, so surges end first. A missing machine is created
     # afterward, from the new template.
     await settle_replacements(ctx, surges_only=True)
+    for failed in (r for r in ctx.fence.progress_of(action.group).replacements if r.failed):
+        # The group may have replaced the failed machine by itself.
+        await GroupControl(ctx, action.group, failed.step).successor()
     if action.role == "control-plane" and not ctx.has_reached(IMAGES):
         ctx.reach(IMAGES, " ".join(await _add_on_images(ctx)))
     group = await template.publish(ctx, action)
@@ -59,7 +62,8 @@ async def replace_machine(action: ReplaceMachine, ctx: Context) -> str:
     record = control.unfinished
     if record and record.surge and not record.successor and not await control.has_surplus():
         await control.end()  # The surge was rejected or undone.
-    if ctx.milestone(FAILED) and (action.canary or not action.surge):
+    is_retry = ctx.milestone(FAILED) and (action.canary or not action.surge)
+    if is_retry or template.withdrawal(ctx, action):
         await template.publish(ctx, template.publication(ctx, action))
         ctx.reach(FAILED, "")
     if control.unfinished is None or control.record.failed:
@@ -78,7 +82,7 @@ async def _begin(ctx: Context, action: ReplaceMachine, control: GroupControl) ->
     group = await control.describe(fresh=True)
     await observe_cluster(ctx, polled_nodes(action.role))
     if control.unfinished:  # A failed machine is replaced once its template has been fixed.
-        failed = group.machine(control.record.successor)
+        failed = await control.successor()  # The group may have replaced it since.
         old = failed if failed and failed.outdated else None
     else:
         old = _select(ctx, action, group)
@@ -125,6 +129,8 @@ def _skipped_hosts(ctx: Context) -> set[str]:
 async def verify_group(action: VerifyGroup, ctx: Context) -> str:
     await settle_replacements(ctx)
     template.select_published(ctx, action.group)
+    if template.withdrawal(ctx, action):  # The canary's step has become unnecessary since.
+        await template.publish(ctx, template.publication(ctx, action))
     control, late = GroupControl(ctx, action.group), 0
     while True:
         group = await control.describe()

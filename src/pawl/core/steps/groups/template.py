@@ -8,10 +8,10 @@ from pawl.core.engine import gate
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import PublishTemplate
 from pawl.core.model.actions.action import is_unread
-from pawl.core.model.actions.groups import REVISION, GroupAction
+from pawl.core.model.actions.groups import REVISION, WITHDRAWN, GroupAction
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.errors import StepFailed
-from pawl.core.model.events import TerraformChecked
+from pawl.core.model.events import Milestone, TerraformChecked
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.groups import Group
 from pawl.core.model.plan import Step
@@ -20,6 +20,9 @@ from pawl.core.model.redaction import seal_command
 from pawl.core.model.version import Minor
 from pawl.core.rules import outages, skew
 from pawl.core.steps.groups.control import GroupControl
+
+UNCERTAIN = "?"
+"""The value of `WITHDRAWN` while either version may be published."""
 
 
 def rollout_steps(ctx: Context, action: GroupAction) -> list[Step]:
@@ -47,6 +50,16 @@ def select_published(ctx: Context, group: str) -> None:
                 templates.select(group, action.target)
 
 
+def withdrawal(ctx: Context, action: GroupAction) -> str:
+    """Return the `WITHDRAWN` milestone of the action's rollout."""
+    return ctx.view().step(rollout_steps(ctx, action)[0].id).milestones.get(WITHDRAWN, "")
+
+
+def record_withdrawal(ctx: Context, action: GroupAction, value: str) -> None:
+    step = rollout_steps(ctx, action)[0].id
+    ctx.record(Milestone(step=step, name=WITHDRAWN, value=value, **ctx.stamp()))
+
+
 async def publish(ctx: Context, action: PublishTemplate) -> Group:
     """Run the group's publish command, record the template's revision, and return the group.
 
@@ -54,6 +67,27 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
         Interrupted: The operator must update the template, and the run was paused.
         StepFailed: The command failed, had no effect, or removed a machine.
     """
+    control, was_withdrawn = GroupControl(ctx, action.group), withdrawal(ctx, action)
+    if was_withdrawn:
+        record_withdrawal(ctx, action, UNCERTAIN)
+    group = await change_template(ctx, action)
+    _require_no_blocker(group)
+    old = machines.remaining(await ctx.observe(), group, action.source, action.target)
+    failed = {r.successor for r in control.progress.replacements if r.failed}
+    old += [m for m in group.active if m.id in failed and ctx.plan.is_rollback]
+    # With a surge, the canary can test the command's result without risk.
+    if not all(m.outdated for m in old) and not (action.command and group.surges):
+        why = describe_unchanged(action)
+        ctx.pause(why, by="pawl")
+        raise Interrupted(why)
+    ctx.reach(REVISION, group.revision)
+    if was_withdrawn:
+        record_withdrawal(ctx, action, "")
+    return group
+
+
+async def change_template(ctx: Context, action: PublishTemplate, *conditions: gate.Check) -> Group:
+    """Publish a version if these further conditions hold, and check that nothing else changed."""
     control, name = GroupControl(ctx, action.group), action.group
     config = next(g for g in ctx.ports.config.groups if g.name == name)
     if seal_command(config.publish_command) != action.command:
@@ -61,8 +95,8 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
             f"the publish command of group {name} differs from the approved one. Restore it and "
             "run `pawl run`, or run `pawl runs abort` and create a new plan."
         )
-    can_publish = partial(_can_publish, ctx, action, control)
-    await gate.require(ctx, can_publish)
+    checks: list[gate.Check] = [*conditions, partial(_can_publish, ctx, action, control)]
+    await gate.require(ctx, *checks)
     before = await control.describe()
     others = await _other_revisions(ctx, action)
     other_machines = await _other_machines(ctx, action)
@@ -70,9 +104,12 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
         ctx.ports.templates.revert(name, action.source)
     if action.command:
         await control.restore()  # The command may change the same settings.
+        for other in (g for g in ctx.ports.config.groups if g.name != name and g.terraform):
+            if config.terraform and other.role == action.role:  # It may be published too.
+                await GroupControl(ctx, other.name).restore()
         target = f"{name} {action.target}"
         async with gate.deferred(
-            gate.destructive(ctx, "publish", target, [can_publish], on_host=False)
+            gate.destructive(ctx, "publish", target, checks, on_host=False)
         ) as before_change:
             await control.driver.publish(action.target, before_change)
     group = await control.driver.describe(fresh=True)
@@ -82,7 +119,7 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
             "the publish command neither resizes the group nor replaces machines, then run "
             "`pawl run`."
         )
-    is_unchecked = bool(config.publish)  # The policy has checked pawl's own Terraform apply.
+    is_unchecked = bool(config.publisher)  # The policy has checked pawl's own Terraform apply.
     if lost := sorted(other_machines - await _other_machines(ctx, action, fresh=is_unchecked)):
         raise StepFailed(
             f"other groups lost {abbreviate(lost)} while the template of group {name} was "
@@ -94,16 +131,6 @@ async def publish(ctx: Context, action: PublishTemplate) -> Group:
             f"{abbreviate(sorted(changed))}, whose new machines could violate the version skew "
             "policy. Restore that template, limit the command to one role, then run `pawl run`."
         )
-    _require_no_blocker(group)
-    old = machines.remaining(await ctx.observe(), group, action.source, action.target)
-    failed = {r.successor for r in control.progress.replacements if r.failed}
-    old += [m for m in group.active if m.id in failed and ctx.plan.is_rollback]
-    # With a surge, the canary can test the command's result without risk.
-    if not all(m.outdated for m in old) and not (action.command and group.surges):
-        why = describe_unchanged(action)
-        ctx.pause(why, by="pawl")
-        raise Interrupted(why)
-    ctx.reach(REVISION, group.revision)
     return group
 
 
@@ -161,15 +188,20 @@ async def _other_revisions(ctx: Context, action: PublishTemplate) -> dict[str, s
     }
 
 
+def recorded_revision(ctx: Context, action: GroupAction) -> str:
+    """Return the revision that the rollout published last, or "" if it is unknown."""
+    view = ctx.view()
+    recorded = (view.step(s.id).milestones.get(REVISION) for s in rollout_steps(ctx, action))
+    return ["", *filter(None, recorded)][-1]
+
+
 def require_published(ctx: Context, action: GroupAction, group: Group) -> None:
     """Raise `StepFailed` if the template has changed since it was published, or if the driver
     reports a blocker."""
-    view = ctx.view()
-    recorded = (view.step(s.id).milestones.get(REVISION) for s in rollout_steps(ctx, action))
-    expected = [revision for revision in recorded if revision]
-    if expected and group.revision not in ("", expected[-1]):
+    expected = recorded_revision(ctx, action)
+    if expected and group.revision not in ("", expected):
         raise StepFailed(
-            f"the template of group {group.name} changed from revision {expected[-1]} to "
+            f"the template of group {group.name} changed from revision {expected} to "
             f"{group.revision} during the run. Check the template, then run `pawl runs abort` and "
             "create a new plan."
         )
