@@ -56,6 +56,7 @@ def test_first_refusal_names_every_change_that_the_module_needs(
     assert aws.instances() == instances
     aws.account.tofu("plan", "-detailed-exitcode")
     follow_advice(aws.account.module, refusal)
+    public_modules.protect_members(aws.account.module / "tf_kube_aws/etcd.tf", refusal)
     pawl.create_plan(*TARGET)
 
 

@@ -1,4 +1,4 @@
-"""Upgrade and roll back getamis/vishwakarma's unchanged modules.
+"""Upgrade and roll back getamis/vishwakarma's modules, after the one change that pawl names.
 
 The second test continues with the cluster of the first.
 """
@@ -48,6 +48,9 @@ def test_init_leads_to_a_complete_upgrade(
     assert {g["terraform"]["value"] for g in groups} == {"v{version}"}
 
     files = aws.terraform_files()
+    refused = pawl.when_healthy("plan", "--to", NEW, "--etcd", NEW_ETCD)
+    etcd = aws.account.module.parents[1] / "modules/aws/kube-etcd/main.tf"
+    public_modules.protect_members(etcd, refused.stdout + refused.stderr)
     pawl.create_plan("--to", NEW, "--etcd", NEW_ETCD)
     publishes = [step["why"] for step in pawl.steps if step["id"].endswith("/publish")]
     assert len(publishes) == len(groups)

@@ -33,6 +33,7 @@ CORE = (sys.executable, str(FIXTURES / "terraform.py"))
 TOFU = ("tofu",)
 OLD, NEW = "3.5.33", "3.6.14"
 ROLES: dict[str, Any] = {"etcd": "etcd", "api": "control-plane", "web": "worker"}
+LIFECYCLE = "lifecycle { ignore_changes = [user_data] }"
 ROOT_MODULE = """
 variable "etcd_version" {}
 module "etcd" {

@@ -1,6 +1,6 @@
 # A Kubernetes cluster of immutable machines. Each machine downloads its boot configuration from S3,
-# and its user data contains the hash of that object. A plain apply of a new etcd version therefore
-# replaces all members at once.
+# and its user data contains the hash of that object. Without `ignore_changes`, a plain apply of a
+# new etcd version would replace all members at once.
 variable "name" { type = string }
 variable "bucket" { type = string }
 variable "subnet" { type = string }
@@ -49,6 +49,10 @@ resource "aws_instance" "etcd" {
     key    = aws_s3_object.etcd.key
     sha256 = sha256(aws_s3_object.etcd.content)
   })
+
+  lifecycle {
+    ignore_changes = [ami, user_data]
+  }
 }
 
 resource "aws_volume_attachment" "etcd" {

@@ -10,8 +10,12 @@ from typing import Any
 
 import pytest
 from anyio.lowlevel import checkpoint
+from msgspec.structs import replace
 
+from pawl.core.model.actions import PublishTemplate
 from pawl.core.model.errors import StepFailed
+from pawl.core.model.facts.cluster import ClusterState
+from pawl.infra.terraform_cli.publish import publish_asg
 from support.terraform_module import NEW, OLD, ROLES, Module, applied_module
 
 pytestmark = pytest.mark.anyio
@@ -57,6 +61,7 @@ resource "aws_instance" "etcd" {
   instance_type   = "t3"
   private_ip      = "10.0.0.1${count.index}"
   launch_template = { id = aws_launch_template.etcd[count.index].id }
+  lifecycle { ignore_changes = [ami, launch_template] }
 }
 resource "aws_ebs_volume" "etcd" {
   count             = 3
@@ -117,7 +122,7 @@ async def test_each_group_publishes_only_its_own_files(create: Any) -> None:
 async def test_hashed_names_are_refused_until_the_advice_is_followed(create: Any) -> None:
     module = create(etcd=HASHED_NAMES)
     templates, found = module.ids("aws_launch_template"), await module.problems("etcd")
-    assert len(found.splitlines()) == 2
+    assert len(found.splitlines()) == 3
     assert "acknowledged" not in found
     with pytest.raises(StepFailed, match="would be deleted while machines of the group etcd"):
         await module.driver().publish(NEW, checkpoint)
@@ -152,6 +157,7 @@ async def test_instance_that_nothing_configures_is_refused_until_it_has_user_dat
     module = create(etcd=f'variable "etcd_version" {{}}\n{blank}')
     assert "may never join the cluster" in await module.problems("etcd")
     module.edit("  instance_type ", "  user_data = var.etcd_version\n  instance_type ")
+    module.edit("[ami, ", "[ami, user_data, ")
     assert await module.problems("etcd") == ""
 
 
@@ -183,6 +189,19 @@ async def test_file_of_two_roles_is_refused(create: Any) -> None:
         await module.publish("api", "1.31.4")
 
 
+async def test_groups_that_share_a_file_are_published_together(create: Any) -> None:
+    module = create(NODES.replace("s3://boot/web.json", "s3://boot/api.json s3://boot/web.json"))
+    groups = [replace(g, role="worker") for g in module.groups()[1:]]
+    _, templates, root = module.connect(*groups)
+    action = PublishTemplate(group="api", role="worker", source="1.30.3", target="1.31.4")
+    (problem,) = (await templates.preview([action], ClusterState(cluster="t", taken_at=0)))["api"]
+    assert "with the group web, so pawl publishes both" in problem.message
+    for group, version in zip(groups, ("1.31.4", "1.30.3"), strict=True):
+        await publish_asg(root, group, module.directory / "pawl", version, checkpoint)
+        assert files(module) == {f"etcd {OLD}", f"api v{version}", f"web v{version}"}
+        module.run("plan", "-detailed-exitcode")
+
+
 async def test_machine_is_not_stopped_without_its_successors_file(create: Any) -> None:
     module = create()
     driver, ids = module.driver(stop=("false",)), module.ids()
@@ -208,8 +227,12 @@ async def test_version_that_also_changes_etcd_machines_is_refused(create: Any) -
     module.edit('ami             = "ami-1"', "ami = var.image")
     main, image = module.directory / "main.tf", 'var.release == "v1.30.3" ? "ami-1" : "ami-2"'
     main.write_text(main.read_text().replace("  source", f"image = {image}\nsource"))
-    for names in (ROLES, ["api"]):
-        assert "also changes the machines of the group etcd" in await module.problems(*names)
+    assert "also changes the machines of the group etcd" in await module.problems(*ROLES)
+    assert await module.problems("api") == ""
+    module.edit("[ami, ", "[")
+    found = await module.problems("api")
+    assert "also changes the machines of the group etcd" in found
+    assert "ignore_changes = [ami]" in found
 
 
 async def test_version_is_not_written_to_a_file_of_several_workspaces(create: Any) -> None:

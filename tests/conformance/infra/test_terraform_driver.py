@@ -17,7 +17,6 @@ from pawl.core.model.errors import StepFailed, Unreachable
 from support.terraform_module import NEW, Module, applied_module
 
 pytestmark = pytest.mark.anyio
-AMI = 'ami           = "ami-1"'
 STOP = ("sh", "-c", 'grep -q "$0" terraform.tfstate && echo "$0 $1" >>stopped', "{id}", "{address}")
 RETIRE = """
 import asyncio, sys
@@ -58,7 +57,6 @@ async def test_members_keep_their_disks_and_the_final_plan_is_empty(module: Modu
 
 
 async def test_ignore_changes_does_not_hide_a_new_version(module: Module) -> None:
-    module.edit(AMI, f"{AMI}\nlifecycle {{ ignore_changes = [ami, user_data] }}")
     driver = module.driver()
     await driver.retire(module.ids()[1], "etcd-1", checkpoint, shrink=False)
     group = await driver.describe()

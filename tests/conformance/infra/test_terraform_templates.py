@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,8 +11,7 @@ from anyio.lowlevel import checkpoint
 from msgspec.structs import replace
 
 from pawl.core.model.errors import Fenced, StepFailed, Temporary
-from pawl.infra.terraform import preview
-from support.terraform_module import NEW, OLD, ROLES, Module, applied_module
+from support.terraform_module import LIFECYCLE, NEW, OLD, ROLES, Module, applied_module
 
 pytestmark = pytest.mark.anyio
 GROUP = """
@@ -65,10 +65,12 @@ async def test_publish_stores_the_version_in_both_directions(module: Module) -> 
 
 async def test_target_that_contains_etcd_is_refused_unless_etcd_goes_first(module: Module) -> None:
     edit(module, 'user_data = "api', 'depends_on = [module.etcd]\nuser_data = "api')
+    module.edit(LIFECYCLE, "")
     module.set_version(NEW)
     ids = module.ids()
     assert "the group depends on etcd-0" in await module.problems("api")
-    assert await module.problems(*ROLES) == ""
+    (line,) = (await module.problems(*ROLES)).splitlines()
+    assert line.startswith("etcd unsafe-plain-apply")
     with pytest.raises(StepFailed, match="nothing was applied: the group depends on etcd-0"):
         await module.publish("api", "1.31.4")
     assert module.ids() == ids
@@ -92,28 +94,16 @@ async def test_change_outside_the_groups_blocks_until_it_is_assigned(module: Mod
     assert module.ids("aws_lb", "name") == ["v1.31.4"]
 
 
-async def test_derived_plan_has_the_resources_of_a_targeted_plan(module: Module) -> None:
-    pool = module.directory / "pool"
-    pool.mkdir()
-    (pool / "main.tf").write_text(f'variable "release" {{ default = "" }}{GROUP}')
-    (pool.parent / "x.tf").write_text('module "pool" {\nsource = "./pool"\ncount = 2\n}')
-    module.run("init")
-    module.run("apply", "-auto-approve")
-    root = module.connect(module.group())[2]
-    whole = await root.plan({}, "")
-    for targets in (
-        whole.machines["etcd-1"].targets,
-        ["module.pool[1].aws_autoscaling_group.NAME"],
-    ):
-        real = await root.plan({}, "", *(f"-target={target}" for target in targets))
-        assert preview.targeted(whole, targets).resource_changes == real.resource_changes
+async def test_run_repeats_the_previewed_plans_once(module: Module, tmp_path: Path) -> None:
+    def targeted_plans() -> list[list[str]]:
+        plans = (re.findall(r"-(?:target|replace)=\S+", c) for c in log.read_text().splitlines())
+        return [flags for flags in plans if "-target=" in "".join(flags)]
 
-
-async def test_run_plans_once_for_each_replacement(module: Module, tmp_path: Path) -> None:
     log, ids = tmp_path / "calls", module.ids()
     module.command = (*LOGGED, str(log), *module.command)
     assert await module.problems(*ROLES) == ""
-    assert log.read_text().count(" plan ") == 2, "one for the current versions, one for the target"
+    previewed = targeted_plans()
+    assert len(previewed) == 6, "one for each group's template, and one for each etcd machine"
     log.write_text("")
     driver = module.connect(*module.groups())[0]
     await driver.describe()
@@ -123,6 +113,7 @@ async def test_run_plans_once_for_each_replacement(module: Module, tmp_path: Pat
         await driver.retire(ids[number], f"etcd-{number}", checkpoint, shrink=False)
     group = await driver.describe(fresh=True)
     assert log.read_text().count(" plan ") == 3, "one for the boot file, one for each machine"
+    assert targeted_plans() == previewed[:3]
     module.edit("# Three", "# 3")
     assert await driver.describe(fresh=True) == group
     assert log.read_text().count(" plan ") > 3

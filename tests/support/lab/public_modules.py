@@ -7,6 +7,7 @@ lab's own machines with the versions from their Ignition files (lab/immutable/bo
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -39,6 +40,19 @@ def applied(lab_maker: LabMaker, root: Path, api_port: int = 6443) -> Iterator[I
         for name, value in aws.account.environment.items():
             patch.setenv(name, value)
         yield aws
+
+
+def protect_members(file: Path, refusal: str) -> None:
+    """Make the etcd instances in a module's file ignore the arguments that PAWL-G035 names."""
+    pattern = r"Add `(lifecycle { ignore_changes = \[([^]]+)] })` to \S+aws_instance\.etcd,"
+    advice = re.search(pattern, " ".join(refusal.split()))
+    assert advice, refusal
+    before, header, rest = file.read_text().partition('resource "aws_instance" "etcd" {')
+    if "ignore_changes = [" in rest.partition("\n}")[0]:
+        rest = rest.replace("ignore_changes = [", f"ignore_changes = [{advice[2]},", 1)
+    else:
+        rest = f"\n  {advice[1]}{rest}"
+    file.write_text(before + header + rest)
 
 
 def assert_upgrades(aws: ImmutableCluster, pawl: Pawl, directory: Path, name: str) -> None:

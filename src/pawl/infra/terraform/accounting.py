@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from pawl.core.model.facts.groups import GroupProblem
 from pawl.core.model.settings.groups import GroupConfig
-from pawl.infra.terraform import allowlist, boot_files, policy, preview
+from pawl.infra.terraform import allowlist, boot_files, policy
 from pawl.infra.terraform.configuration import block_address, without_index
 from pawl.infra.terraform.plan import Resource, TerraformPlan, texts
 from pawl.infra.terraform.resource_types import (
@@ -56,18 +56,42 @@ def file_targets(plan: TerraformPlan, group: GroupConfig) -> list[str]:
 
 
 def group_changes(plan: TerraformPlan, group: GroupConfig) -> tuple[Resource, ...]:
-    """Return the changes that the rollout of one group applies."""
-    return preview.targeted(plan, own_targets(plan, group) + file_targets(plan, group)).changes
+    """Return the changes that belong to a group, including those of its dependencies."""
+    targets = own_targets(plan, group) + file_targets(plan, group)
+    needed = plan.prerequisites(targets)
+    return tuple(r for r in plan.changes if r.address in targets or r in needed)
+
+
+def sharing_groups(plan: TerraformPlan, group: GroupConfig) -> list[GroupConfig]:
+    """Return the other Auto Scaling groups of the role whose boot files change with this group's.
+
+    Their user data can contain a checksum of such a file, so they must be published together.
+    """
+    candidates = [g for g in plan.groups if g.asg and g.role == group.role and not g.publisher]
+    found = [group]
+    for reader in found:  # The list grows, because a group that is added has further files.
+        files = _changed_files(plan, reader)
+        found += [g for g in candidates if g not in found and files & _changed_files(plan, g)]
+    return found[1:]
+
+
+def _changed_files(plan: TerraformPlan, group: GroupConfig) -> set[str]:
+    changes = group_changes(plan, group)
+    return {r.address for r in changes if r.type in BOOT_FILES and r.change.before}
 
 
 def publish_targets(plan: TerraformPlan, group: GroupConfig) -> list[str]:
     """Return the targets of the apply that publishes a group's template. They cover everything that
     a new machine needs, so that it exists before an old machine stops."""
+    groups = (group, *sharing_groups(plan, group))
+    return list(dict.fromkeys(target for g in groups for target in _template_targets(plan, g)))
+
+
+def _template_targets(plan: TerraformPlan, group: GroupConfig) -> list[str]:
     own = own_targets(plan, group)
-    if group.asg:
-        targets = own + file_targets(plan, group)
-        skippable = preview.skippable_changes(preview.targeted(plan, targets))
-        return list(dict.fromkeys(targets + skippable))
+    if group.asg:  # An apply can skip a changed dependency that is not a target.
+        changed = [r.address for r in group_changes(plan, group) if r.type in LAUNCH_TEMPLATES]
+        return own + file_targets(plan, group) + changed
     blocks = set(map(block_address, own))
     return [
         r.address

@@ -3,41 +3,99 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from pawl.core.model.facts.groups import GroupProblem, Machine
+from pawl.core.model.plural import abbreviate
 from pawl.infra.terraform import allowlist
 from pawl.infra.terraform.configuration import block_address, covers
 from pawl.infra.terraform.machines import attached_disks, digest, unique_id
-from pawl.infra.terraform.plan import DeclaredMachine, Resource, TerraformPlan, marked
-from pawl.infra.terraform.resource_types import LINKS, USER_DATA
+from pawl.infra.terraform.plan import Change, DeclaredMachine, Resource, TerraformPlan, marked
+from pawl.infra.terraform.resource_types import IMAGE_AND_SIZE, LABELS, LINKS, USER_DATA
 
 
 def machines(plan: TerraformPlan, recreation: TerraformPlan) -> Iterator[Machine]:
     """Yield the group's machines. One that is missing from the state counts as terminating.
 
     A machine is outdated if `plan` replaces it or makes a change that could restart it. Because
-    `ignore_changes` can hide a new version, it is also outdated if it would get different user data
-    in `recreation`, a plan that replaces it.
+    `ignore_changes` can hide a new version, it is also outdated if it would differ in `recreation`,
+    a plan that replaces it.
     """
     for name, machine in plan.machines.items():
         resource, new = plan.resource(machine.resource), recreation.resource(machine.resource)
-        has_old_user_data = any(
-            new.change.new_value(attribute) not in (None, "", new.change.old_value(attribute))
-            for attribute in USER_DATA
-        )
         yield Machine(
             id=unique_id(resource) if machine.id else f"{name}-missing",
             name=name,
             address=machine.address,
-            outdated=has_old_user_data or not allowlist.allows(plan, resource),
+            outdated=_would_differ(machine, new.change) or not allowlist.allows(plan, resource),
             terminating=not machine.id,
             disk=",".join(attached_disks(plan, machine)),
         )
 
 
+def _would_differ(machine: DeclaredMachine, new: Change) -> bool:
+    """Return whether a replacement would get another boot configuration. Except on a worker, the
+    image and the size count too, because `plain_apply_problems` can make a module ignore them."""
+    if any(new.new_value(name) not in (None, "", new.old_value(name)) for name in USER_DATA):
+        return True
+    for difference in (d for d in new.differences() if d.path and new.before):
+        name, is_known = difference.path[0], difference.after not in (None, "", [])
+        if name == "launch_template" and (is_known or difference.path[-1] == "version"):
+            return True
+        if name in IMAGE_AND_SIZE and is_known and machine.roles != ("worker",):
+            return True
+    return False
+
+
+def plain_apply_problems(plan: TerraformPlan, members: Collection[str]) -> list[GroupProblem]:
+    """Return a problem if an untargeted plan stops more etcd members than the quorum allows.
+
+    No value of the version variable is safe while a member is down and the other two differ. Only
+    `ignore_changes` protects them, and it also applies to checkouts with an older variables file.
+    """
+    stopped, remedies = [], []
+    for name in sorted(plan.machines.keys() & members):
+        machine, *links = map(plan.resource, plan.machines[name].targets)
+        causes = [r for r in links if LINKS.get(r.type, ())[1:] and "delete" in r.change.actions]
+        if not allowlist.allows(plan, machine):
+            causes = [machine]
+        if causes := [r for r in causes if r.change.before and r.change.after]:
+            stopped.append(name)
+            remedies += [_keep_remedy(plan, r) for r in causes]
+    if len(stopped) <= max(1, (len(members) - 1) // 2):
+        return []
+    return [
+        GroupProblem(
+            kind="unsafe-plain-apply",
+            message=f"If the run stops, a plain `terraform apply` would replace or restart "
+            f"{abbreviate(stopped)} at once, and etcd would lose quorum.",
+            remedy=f"{' '.join(dict.fromkeys(remedies))} pawl still replaces the machines, one at "
+            "a time.",
+        )
+    ]
+
+
+def _keep_remedy(plan: TerraformPlan, resource: Resource) -> str:
+    """Return the module change with which a plain apply leaves a resource alone."""
+    block, change = block_address(resource.address), resource.change
+    if resource.action_reason == "replace_by_triggers":
+        return f"Remove `replace_triggered_by` from {block}."
+    if resource.action_reason == "replace_because_tainted":
+        return f"Run `terraform untaint {shlex.quote(resource.address)}`."
+    configured = plan.configuration.block(resource.address).expressions
+    names = {str(path[0]) for path in change.replace_paths if path}
+    for difference in (d for d in change.differences() if d.path):
+        name = str(difference.path[0])
+        # A replacement also makes the values that the provider computes unknown.
+        is_set = difference.after is not None or change.actions == ("update",)
+        if name in configured and is_set and name not in LABELS:
+            names.add(name)
+    listed = ", ".join(sorted(names))
+    return f"Add `lifecycle {{ ignore_changes = [{listed}] }}` to {block}, or extend that list."
+
+
 def revision(plan: TerraformPlan, machine: DeclaredMachine) -> str:
-    """Return a digest of a new machine's arguments, from a plan that targets only that machine.
+    """Return a digest of a new machine's arguments.
 
     The result is "" while an argument may depend on another change that is not applied yet.
     Secrets are omitted, because the digest is stored in the cluster.
@@ -50,7 +108,7 @@ def revision(plan: TerraformPlan, machine: DeclaredMachine) -> str:
         block.may_be_unknown(path) or (len(path) == 1 and path[0] in block.expressions)
         for path in marked(new.after_unknown)
     )
-    if has_unknown_argument and any(r.address not in machine.targets for r in plan.changes):
+    if has_unknown_argument and plan.prerequisites(machine.targets):
         return ""
     secret = {path[0] for path in marked(new.after_sensitive) if path}
     return digest({name: new.new_value(name) for name in block.expressions if name not in secret})

@@ -165,6 +165,7 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
     module, and `acknowledged`, the reviewed changes from pawl.yaml. If the untargeted plan has
     failed, `untargeted_error` is its error, and this plan covers only the groups.
     `verified_dependencies` has the resources that Terraform has planned for a target, without keys.
+    `moved` has the targets that Terraform required in addition, because of `moved` blocks.
     """
 
     format_version: str
@@ -181,6 +182,7 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
     acknowledged: tuple[str, ...] = ()
     untargeted_error: str = ""
     verified_dependencies: dict[str, frozenset[str]] = {}
+    moved: tuple[str, ...] = ()
 
     @property
     def changes(self) -> tuple[Resource, ...]:
@@ -220,6 +222,11 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
             if block_address(resource.address) in blocks:
                 found.update(resource.depends_on)
         return found
+
+    def prerequisites(self, addresses: Collection[str]) -> tuple[Resource, ...]:
+        """Return the changes of the other resources on which these resources depend."""
+        needed = self.dependencies(addresses) - set(map(block_address, addresses))
+        return tuple(r for r in self.changes if block_address(r.address) in needed)
 
     def scaling_groups(self, names: Collection[str]) -> list[Resource]:
         """Return the resources of the existing Auto Scaling groups with these names."""

@@ -1,13 +1,8 @@
-"""Predict the problems of a rollout from untargeted Terraform plans, before the approval.
-
-A targeted plan contains its targets and all instances of the resources that they depend on. The
-state lists those dependencies, so one untargeted plan serves all groups and machines. The run still
-checks each real plan before it applies it.
-"""
+"""Evaluate the Terraform plans of a rollout before the approval."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 
 from msgspec.structs import replace
 
@@ -15,21 +10,6 @@ from pawl.core.model.settings.groups import TerraformGroupConfig
 from pawl.infra.terraform.configuration import Configuration, block_address
 from pawl.infra.terraform.plan import Change, Resource, TerraformPlan
 from pawl.infra.terraform.variables import split_version
-
-
-def targeted(plan: TerraformPlan, targets: Collection[str]) -> TerraformPlan:
-    """Return the part of a plan that `-target` selects for these resource instances."""
-    blocks = set(map(block_address, targets))
-    needed = plan.dependencies(blocks) - blocks
-
-    def is_kept(address: str) -> bool:
-        return address in targets or block_address(address) in needed
-
-    return replace(
-        plan,
-        resource_changes=tuple(r for r in plan.resource_changes if is_kept(r.address)),
-        action_invocations=tuple(a for a in plan.action_invocations if is_kept(a.trigger)),
-    )
 
 
 def skippable_changes(plan: TerraformPlan) -> list[str]:

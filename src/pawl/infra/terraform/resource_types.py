@@ -91,6 +91,10 @@ MONITORING = ("aws_cloudwatch_dashboard", "aws_cloudwatch_metric_alarm")
 
 USER_DATA = ("custom_data", "user_data", "user_data_base64")
 """Attributes that contain a machine's boot configuration."""
+IMAGE_AND_SIZE = (
+    "ami", "image", "image_id", "image_name", "source_image_id", "template",
+    "instance_type", "machine_type", "server_type", "flavor_id", "flavor_name", "size",
+)  # fmt: skip
 DISK_ATTRIBUTES = ("volume_id", "volume_ids", "managed_disk_id", "disk", "source", "uuid")
 INTERFACE_ATTRIBUTES = ("network_interface_id", "network_interface_ids", "port_id", "port")
 """Attributes with which a machine or an attachment refers to a disk or a network interface."""

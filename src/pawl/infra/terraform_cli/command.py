@@ -7,8 +7,9 @@ import fcntl
 import json
 import os
 import re
+import subprocess
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from itertools import pairwise
 from pathlib import Path
@@ -48,14 +49,22 @@ MAX_ERROR_CHARACTERS = 900
 """Maximum number of characters of a Terraform error to include in a message."""
 
 _SOURCE_LOCATION = re.compile(r"^ *(on \S+ line \d+)", re.MULTILINE)
-_VARIABLE_MISMATCH = "Mismatch between input and plan variable value"
-"""OpenTofu's error if a saved plan overrides a variable of terraform.tfvars, and the apply does not
-repeat that option. Older releases reject the option instead."""
+_VARIABLES_REJECTED = re.compile(
+    r"Error: (Can't (set|change) variables? when applying|Mismatch between input and plan variable)"
+)
+"""The errors with which an apply rejects variables before it changes anything. Either the release
+has no ephemeral variables, or a variables file was edited after the plan."""
+_REQUIRED_TARGET = re.compile(r'^ +-target=(".+")$', re.MULTILINE)
+"""Matches an option in the error "Moved resource instances excluded by targeting"."""
 _TERMINAL_FORMATTING = re.compile(r"\x1b\[[0-9;]*m|[│╷╵]")
 
 
 class PlanFailed(StepFailed):
-    """Terraform could not create a plan."""
+    """Terraform could not create a plan with `arguments`."""
+
+    def __init__(self, message: str, arguments: Sequence[str] = ()) -> None:
+        super().__init__(message)
+        self.arguments = tuple(arguments)
 
 
 class Terraform:
@@ -155,25 +164,27 @@ class Terraform:
             if word.startswith(("-var", "--var")) or previous.lstrip("-") in ("var", "var-file")
         ]
         lock = f"-lock-timeout={LOCK_SECONDS}s" if save else "-lock=false"
+        command = ("plan", "-input=false", "-no-color", lock, f"-out={file}", *self._var_files)
         try:
-            await self._run(
-                "plan", "-input=false", "-no-color", lock, f"-out={file}", *self._var_files,
-                *arguments,
-            )  # fmt: skip
+            result = await self._try(*command, *arguments)
+            # Terraform refuses to leave out a resource that has a pending `moved` block.
+            if moved := _required_targets(result):
+                result = await self._try(*command, *arguments, *target_flags(moved))
+            self._require_success("plan", result)
             file.chmod(0o600)  # a plan file contains the state, including secrets
             plan = parse_plan(await self._run("show", "-json", str(file)))
         except (StepFailed, ValueError) as error:
-            raise PlanFailed(str(error)) from error
+            raise PlanFailed(str(error), (*self._var_files, *arguments)) from error
         finally:
             if not save:
                 self.discard()
-        return replace(plan, acknowledged=self._acknowledged)
+        return replace(plan, acknowledged=self._acknowledged, moved=moved)
 
-    async def plan_targets(self, *arguments: str) -> TerraformPlan:
-        """Save a plan with `-target` arguments, such that `apply` makes all of its changes."""
-        plan = await self.plan(*arguments)
-        missing = {f"-target={address}" for address in skippable_changes(plan)} - {*arguments}
-        return await self.plan(*arguments, *sorted(missing)) if missing else plan
+    async def plan_targets(self, *arguments: str, save: bool = True) -> TerraformPlan:
+        """Create a plan with `-target` arguments, such that `apply` makes all of its changes."""
+        plan = await self.plan(*arguments, save=save)
+        missing = {*target_flags(skippable_changes(plan))} - {*arguments}
+        return await self.plan(*arguments, *sorted(missing), save=save) if missing else plan
 
     def discard(self) -> None:
         """Delete the saved Terraform plan, because it contains the Terraform state, including
@@ -209,9 +220,10 @@ class Terraform:
         flags = ("-input=false", "-no-color", f"-lock-timeout={seconds}s")
         argv, file = (*self._command, "apply", *flags), str(self._plan_file)
         saved, self._saved = self._saved, None  # Terraform needs the file even if pawl exits
-        code = await self.applies.run((*argv, file), self.environment)
-        if code and _VARIABLE_MISMATCH in self.applies.log.read_text("utf-8", "replace"):
-            code = await self.applies.run((*argv, *self._variables, file), self.environment)
+        # A saved plan does not contain the values of ephemeral variables.
+        code = await self.applies.run((*argv, *self._variables, file), self.environment)
+        if code and _VARIABLES_REJECTED.search(self.applies.log.read_text("utf-8", "replace")):
+            code = await self.applies.run((*argv, file), self.environment)
         self._saved = saved
         self.discard()
         if code:
@@ -238,17 +250,23 @@ class Terraform:
 
     async def _run(self, *arguments: str) -> str:
         """Run a Terraform command that does not change infrastructure and return its stdout."""
+        result = await self._try(*arguments)
+        self._require_success(arguments[0], result)
+        return result.stdout
+
+    async def _try(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         argv = (*self._command, *arguments)
         try:
-            result = await self._capture(argv, self.environment, grace=self._grace)
+            return await self._capture(argv, self.environment, grace=self._grace)
         except OSError as error:
             raise Unreachable(
                 f"cannot start {self._command[0]} ({error.strerror}): install it, or set its path "
                 "in `terraform.command` in pawl.yaml"
             ) from error
+
+    def _require_success(self, verb: str, result: subprocess.CompletedProcess[str]) -> None:
         if result.returncode:
-            raise StepFailed(self._error_message(arguments[0], result.stderr or result.stdout))
-        return result.stdout
+            raise StepFailed(self._error_message(verb, result.stderr or result.stdout))
 
     def _error_message(self, verb: str, text: str) -> str:
         """Save Terraform's output, and return the summary and location of its first error.
@@ -261,3 +279,15 @@ class Terraform:
             summary += f" {source[1]}"
         location = save_output(self._work_dir, f"terraform.{verb}", text)
         return f"{self.name} {verb}: {summary or 'the command failed'} ({location})"
+
+
+def target_flags(addresses: Iterable[str]) -> list[str]:
+    return [f"-target={address}" for address in addresses]
+
+
+def _required_targets(result: subprocess.CompletedProcess[str]) -> tuple[str, ...]:
+    """Return the addresses that a failed plan requires as additional targets."""
+    if not result.returncode:
+        return ()
+    error = (result.stderr + result.stdout).partition("instances excluded by targeting")[2]
+    return tuple(json.loads(quoted) for quoted in _REQUIRED_TARGET.findall(error))

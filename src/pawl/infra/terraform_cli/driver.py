@@ -25,8 +25,9 @@ from pawl.infra.terraform import accounting, groups, policy, preview
 from pawl.infra.terraform.configuration import block_address
 from pawl.infra.terraform.machines import unique_id
 from pawl.infra.terraform.plan import DeclaredMachine, Resource, TerraformPlan
-from pawl.infra.terraform.resource_types import BOOT_FILES, MACHINES, USER_DATA
+from pawl.infra.terraform.resource_types import BOOT_FILES, MACHINES
 from pawl.infra.terraform.state import parse_state
+from pawl.infra.terraform_cli.command import target_flags
 from pawl.infra.terraform_cli.observations import Observation, Observations
 from pawl.infra.terraform_cli.publish import apply_template, boot_file_errors, require_boot_files
 from pawl.infra.terraform_cli.root_module import RootModule, Values, variable_flags
@@ -74,28 +75,18 @@ class TerraformDriver:
         return group
 
     async def preview(
-        self,
-        values: Values,
-        state: str,
-        applied: Sequence[Resource],
-        whole: TerraformPlan | None = None,
+        self, values: Values, state: str, applied: Sequence[Resource]
     ) -> tuple[Group, list[GroupProblem]]:
-        """Return the group as it would be with `values`, and the problems of replacing each of its
-        machines once the changes in `applied` have been made. `whole` is an untargeted plan that
-        changes the group in the same way as `values`."""
-        observed, recreation = await self._read(values, state, whole, recreate=True)
-        group, plan = observed.group, preview.without_changes(recreation, applied)
-        problems = [p for p in group.problems if p.kind == "unsafe-change"] + _unsafe(
-            [
-                blocker
-                for m in group.machines
-                for blocker in policy.replacement_blockers(
-                    preview.targeted(plan, plan.machines[m.name].targets + observed.files),
-                    m.name,
-                    stops=group.can_stop,
-                )
-            ]
-        )
+        """Return the group as it would be with `values`, and the problems in the Terraform plan
+        of each machine's replacement. The run applies the changes in `applied` before those."""
+        observed, blockers = await self._read(values, state), list[str]()
+        group = observed.group
+        for machine in group.machines:
+            flags = _flags(observed, machine.name, recreate=True)
+            plan = await self._module.plan(values, state, *flags)
+            plan = preview.without_changes(replace(plan, machines=observed.machines), applied)
+            blockers += policy.replacement_blockers(plan, machine.name, stops=group.can_stop)
+        problems = [p for p in group.problems if p.kind == "unsafe-change"] + _unsafe(blockers)
         try:
             if self._aws and group.can_stop and group.active:
                 await instance_state(self._aws, group.active[0].id)
@@ -260,7 +251,7 @@ class TerraformDriver:
             problem = GroupProblem(
                 kind="unknown-template",
                 message=f"Terraform cannot plan the group: {str(error).rstrip('.')}.",
-                remedy=self._module.plan_remedy,
+                remedy=self._module.plan_remedy(),
             )
         observed = self._observation(whole, whole, inputs="")
         group = replace(observed.group, revision="", problems=(problem,))
@@ -283,38 +274,20 @@ class TerraformDriver:
             self._module.forget_plans()
         state = await self._terraform.pull_state()
         stored = self._stored.load(state, self._module.fingerprint(values))
-        return stored or (await self._read(values, state))[0]
+        return stored or await self._read(values, state)
 
-    async def _read(
-        self,
-        values: Values,
-        state: str,
-        whole: TerraformPlan | None = None,
-        *,
-        recreate: bool = False,
-    ) -> tuple[Observation, TerraformPlan]:
-        """Observe the group. With `recreate`, also return a plan that replaces all its machines."""
+    async def _read(self, values: Values, state: str) -> Observation:
         inputs = self._module.fingerprint(values)
-        whole = recreation = whole or await self._module.plan(values, state)
+        whole = recreation = await self._module.plan(values, state)
         own = self._own(whole)
         self._require_machines(own)
-        machines = list(own.machines.values())
-        resources = [whole.resource(m.resource) for m in machines]
-        is_current = all(r.change.is_noop for r in resources) and not self._hides_changes(whole)
-        is_replaced = all("create" in r.change.actions for r in resources)
-        if not is_replaced and (recreate or not is_current):
-            plan = await self._module.plan(values, state, *_flags(machines, recreate=True))
-            recreation = replace(plan, machines=whole.machines)
-        observed = self._observation(whole, whole if is_current else recreation, inputs)
+        resources = [whole.resource(m.resource) for m in own.machines.values()]
+        is_unchanged = all(r.change.is_noop for r in resources)
+        if not is_unchanged or self._module.may_hide_changes(resources[0].type):
+            recreation = await self._module.plan_rollout(values, state, self._group)
+        observed = self._observation(whole, recreation, inputs)
         self._stored.save(state, observed)
-        return observed, recreation
-
-    def _hides_changes(self, plan: TerraformPlan) -> bool:
-        """Return whether a machine without a planned change may still have outdated user data."""
-        machine = plan.launchers(self._group)[0]
-        arguments = plan.configuration.block(machine.address).expressions
-        uses_template = "launch_template" in arguments and arguments.keys().isdisjoint(USER_DATA)
-        return not uses_template and self._module.may_hide_changes(machine.type)
+        return observed
 
     def _observation(
         self, whole: TerraformPlan, recreation: TerraformPlan, inputs: str
@@ -341,7 +314,7 @@ class TerraformDriver:
                 role=self._group.role,
                 size=len(machines),
                 machines=tuple(groups.machines(own, recreation)),
-                revision=groups.revision(preview.targeted(recreation, first.targets), first),
+                revision=groups.revision(recreation, first),
                 can_stop=can_stop,
                 problems=tuple(problems),
             ),
@@ -349,9 +322,9 @@ class TerraformDriver:
             machines=whole.machines,
             arguments={n: groups.argument_digests(recreation, m) for n, m in own.machines.items()},
             is_settled=is_settled,
-            files=tuple(accounting.file_targets(whole, self._group)),
-            unpublished=tuple(accounting.publish_targets(whole, self._group)),
-            file_errors=tuple(boot_file_errors(whole, self._group)),
+            files=tuple(accounting.file_targets(recreation, self._group)),
+            unpublished=tuple(accounting.publish_targets(recreation, self._group)),
+            file_errors=tuple(boot_file_errors(recreation, self._group)),
         )
 
     def _own(self, plan: TerraformPlan) -> TerraformPlan:
@@ -362,8 +335,7 @@ class TerraformDriver:
     async def _save_plan(
         self, observed: Observation, name: str, *, recreate: bool
     ) -> TerraformPlan:
-        flags = _flags([observed.machines[name]], recreate=recreate)
-        flags += [f"-target={file}" for file in observed.files if recreate]
+        flags = _flags(observed, name, recreate=recreate)
         plan = await self._terraform.plan_targets(*variable_flags(self._values), *flags)
         return replace(plan, machines=observed.machines, groups=tuple(self._module.groups))
 
@@ -381,10 +353,12 @@ class TerraformDriver:
             )
 
 
-def _flags(machines: Sequence[DeclaredMachine], *, recreate: bool) -> list[str]:
-    """Return the options that plan some machines, their attachments and their dependencies."""
-    targets = [f"-target={address}" for m in machines for address in m.targets]
-    return targets + [f"-replace={m.resource}" for m in machines if recreate]
+def _flags(observed: Observation, name: str, *, recreate: bool) -> list[str]:
+    """Return the options that plan one machine, its attachments and their dependencies."""
+    machine = observed.machines[name]
+    if not recreate:
+        return target_flags(machine.targets)
+    return [*target_flags((*machine.targets, *observed.files)), f"-replace={machine.resource}"]
 
 
 def _unsafe(blockers: Sequence[str]) -> list[GroupProblem]:

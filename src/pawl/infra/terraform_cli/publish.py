@@ -16,7 +16,7 @@ from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.ports.groups import Gate
 from pawl.infra.terraform import accounting, boot_files, preview
 from pawl.infra.terraform.plan import DeclaredMachine, TerraformPlan
-from pawl.infra.terraform_cli.command import Terraform
+from pawl.infra.terraform_cli.command import Terraform, target_flags
 from pawl.infra.terraform_cli.root_module import RootModule, variable_flags
 
 
@@ -53,7 +53,7 @@ async def apply_template(
         await module.require_own_file(group, version)
         if targets:
             flags = variable_flags(group.variables_for(version))
-            plan = await terraform.plan_targets(*(f"-target={t}" for t in targets), *flags)
+            plan = await terraform.plan_targets(*flags, *target_flags(targets))
             plan = replace(plan, machines=machines, groups=tuple(module.groups))
             require_allowed(group, accounting.publish_blockers(plan, group, module.all_groups))
             has_changes = bool(plan.changes)
@@ -81,7 +81,7 @@ async def require_boot_files(
 ) -> None:
     """Raise `StepFailed` if a new machine could lack a boot file. A rollback ignores the unassigned
     files that have only drifted. `state` is the pulled state."""
-    whole = await module.plan(group.variables_for(version), state)
+    whole = await module.plan_rollout(group.variables_for(version), state, group)
     newer = group.variables_for(module.reverted.get(group.name, ""))
     drifted = await module.drifted_files(whole, newer, state, group) if newer else []
     require_allowed(group, boot_file_errors(whole, group, drifted))

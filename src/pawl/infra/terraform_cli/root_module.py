@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+import shlex
 import stat
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -27,7 +28,7 @@ from pawl.infra.terraform.machines import digest, with_machines
 from pawl.infra.terraform.plan import TerraformPlan
 from pawl.infra.terraform.resource_types import BOOT_FILES
 from pawl.infra.terraform.state import parse_state
-from pawl.infra.terraform_cli.command import PlanFailed, Terraform
+from pawl.infra.terraform_cli.command import PlanFailed, Terraform, target_flags
 
 REUSE_SECONDS = 900.0
 """How long a read-only plan is reused while the state and the files are unchanged. The limit covers
@@ -83,15 +84,27 @@ class RootModule:
             key, now = digest([state, self.fingerprint(values), flags]), time.monotonic()
             self._plans = {k: v for k, v in self._plans.items() if now - v[0] < REUSE_SECONDS}
             if key not in self._plans:
-                try:
-                    plan = await self.reader.plan(*variable_flags(values), *flags, save=False)
-                except PlanFailed as error:
-                    if flags:
-                        raise
-                    plan = await self._plan_groups(values, state, error)
-                plan = self.with_machines(plan)
-                self._plans[key] = now, plan if flags else await self._verify_files(plan, values)
+                self._plans[key] = now, await self._plan(values, state, flags)
             return self._plans[key][1]
+
+    async def _plan(self, values: Values, state: str, flags: Sequence[str]) -> TerraformPlan:
+        arguments = (*variable_flags(values), *flags)
+        if any(flag.startswith("-target=") for flag in flags):
+            return self.with_machines(await self.reader.plan_targets(*arguments, save=False))
+        try:
+            plan = await self.reader.plan(*arguments, save=False)
+        except PlanFailed as error:
+            plan = await self._plan_groups(arguments, state, error)
+        return await self._verify_files(self.with_machines(plan), values)
+
+    async def plan_rollout(self, values: Values, state: str, group: GroupConfig) -> TerraformPlan:
+        """Return an untargeted plan in which all of a group's own instances are replaced. It shows
+        their new arguments despite `ignore_changes`."""
+        plan = await self.plan(values, state)
+        instances = [m.resource for m in plan.machines.values() if m.group == group.name]
+        if all("create" in plan.resource(address).change.actions for address in instances):
+            return plan
+        return await self.plan(values, state, *(f"-replace={address}" for address in instances))
 
     async def _verify_files(self, plan: TerraformPlan, values: Values) -> TerraformPlan:
         """Add the dependencies of the boot files that may be written too late. Only a targeted
@@ -102,10 +115,13 @@ class RootModule:
                 flags = (*variable_flags(values), f"-target={target}")
                 part, block = await self.reader.plan(*flags, save=False), block_address(target)
                 planned = frozenset(block_address(r.address) for r in part.resource_changes)
-                verified[block] = planned - {block}
+                if not part.moved:  # Such a plan has further targets.
+                    verified[block] = planned - {block}
         return replace(plan, verified_dependencies=verified)
 
-    async def _plan_groups(self, values: Values, state: str, error: PlanFailed) -> TerraformPlan:
+    async def _plan_groups(
+        self, arguments: Sequence[str], state: str, error: PlanFailed
+    ) -> TerraformPlan:
         """Plan only the groups and the boot files, after the untargeted plan has failed.
 
         A rollback must not depend on other resources, such as a Helm release in the broken cluster.
@@ -113,8 +129,10 @@ class RootModule:
         targets = accounting.recovery_targets(self.with_machines(parse_state(state)))
         if not targets:
             raise error
-        flags = [f"-target={target}" for target in targets]
-        plan = await self.reader.plan(*variable_flags(values), *flags, save=False)
+        try:
+            plan = await self.reader.plan(*arguments, *target_flags(targets), save=False)
+        except PlanFailed as failure:  # A plain `terraform plan` also shows this error.
+            raise PlanFailed(str(failure)) from failure
         declared = plan.configuration.root_module.addresses_of(BOOT_FILES)
         if not declared <= set(map(block_address, targets)):
             raise error  # The plan may lack a new boot file.
@@ -130,12 +148,14 @@ class RootModule:
                 return [f for f in files if accounting.is_drift(plan, compared, f, group)]
         return []
 
-    @property
-    def plan_remedy(self) -> str:
-        """Return the advice for a plan that fails."""
+    def plan_remedy(self, error: Exception | None = None) -> str:
+        """Return the advice for a plan that fails. It can fail only with its targets."""
+        arguments = error.arguments if isinstance(error, PlanFailed) else ()
+        is_targeted = any(word.startswith("-target=") for word in arguments)
+        command = shlex.join((self.reader.name, "plan", *(arguments if is_targeted else ())))
         return (
-            f"Fix that error until `{self.reader.name} plan` succeeds in {self.reader.directory}, "
-            "but do not apply that plan."
+            f"Fix that error until `{command}` succeeds in {self.reader.directory}, but do not "
+            "apply that plan."
         )
 
     @contextmanager
@@ -144,7 +164,7 @@ class RootModule:
         try:
             yield
         except PlanFailed as error:
-            advice = f"{self.plan_remedy} Then run `pawl run`."
+            advice = f"{self.plan_remedy(error)} Then run `pawl run`."
             raise StepFailed(f"{error}.{NEXT_ACTION}{advice}") from error
 
     def may_hide_changes(self, resource_type: str) -> bool:

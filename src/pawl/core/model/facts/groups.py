@@ -17,6 +17,8 @@ ProblemKind = Literal[
     "cannot-replace",
     "unsafe-change",
     "unsafe-publish",
+    "unsafe-plain-apply",
+    "shared-file",
     "unchanged-template",
     "unchecked-apply",
     "unknown-template",
@@ -34,6 +36,7 @@ Blockers:
     cannot-replace: The group cannot launch or delete machines.
     unsafe-change: Replacing one machine would also destroy a disk or change another machine.
     unsafe-publish: The Terraform plan that publishes the template fails or violates the policy.
+    unsafe-plain-apply: A `terraform apply` during the rollout would break etcd's quorum.
     unchanged-template: Publishing the new version would not change the template.
     unchecked-apply: The `publish` command may run Terraform without the policy.
     unknown-template: The template cannot be read, for example because `terraform plan` fails.
@@ -42,6 +45,7 @@ Blockers:
 
 Warnings:
     abrupt-stop: A disk or network interface is detached while the machine is running.
+    shared-file: Publishing the template also publishes that of another group.
     interference: Something else acts on the machines, such as a lifecycle hook or a warm pool.
     unchecked-command: The `publish` command runs another tool.
 """

@@ -27,6 +27,8 @@ _PROBLEM_CODES: dict[ProblemKind, Code] = {
     "interference": Code.OTHER_AUTOMATION,
     "unchecked-command": Code.PUBLISH_UNCHECKED,
     "unsafe-publish": Code.PUBLISH_UNSAFE,
+    "unsafe-plain-apply": Code.PLAIN_APPLY_UNSAFE,
+    "shared-file": Code.PUBLISHED_TOGETHER,
     "unchanged-template": Code.PUBLISH_UNSAFE,
     "unchecked-apply": Code.APPLY_UNCHECKED,
     "unknown-template": Code.GROUP_CANNOT_REPLACE,
