@@ -46,7 +46,7 @@ class CommandDriver:
         self, group: GroupConfig, config: CommandGroupConfig, commands: GroupCommands
     ) -> None:
         self._group, self._config, self._commands = group, config, commands
-        self._cache = GroupCache()
+        self._cache = GroupCache[Group]()
 
     async def describe(self, *, fresh: bool = False) -> Group:
         return await self._cache.get(self._read, fresh=fresh)

@@ -4,29 +4,29 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from typing import Generic, TypeVar
 
 import anyio
 
-from pawl.core.model.facts.groups import Group
-
 CACHE_SECONDS = 2.0
 """Seconds for which a group's state is reused, to stay below a provider's request limits."""
+T = TypeVar("T")
 
 
-class GroupCache:
-    """The latest state of one group, which concurrent callers share."""
+class GroupCache(Generic[T]):
+    """The latest state of one or more groups, which concurrent callers share."""
 
-    def __init__(self) -> None:
-        self._lock = asyncio.Lock()
-        self._group: Group | None = None
+    def __init__(self, seconds: float = CACHE_SECONDS) -> None:
+        self._lock, self._seconds = asyncio.Lock(), seconds
+        self._group: T | None = None
         self._expires_at = 0.0
 
-    async def get(self, read: Callable[[], Awaitable[Group]], *, fresh: bool) -> Group:
+    async def get(self, read: Callable[[], Awaitable[T]], *, fresh: bool) -> T:
         """Return the cached state. Call `read` first if it has expired or `fresh` is set."""
         async with self._lock:
             if fresh or self._group is None or anyio.current_time() >= self._expires_at:
                 self._group = await read()
-                self._expires_at = anyio.current_time() + CACHE_SECONDS
+                self._expires_at = anyio.current_time() + self._seconds
             return self._group
 
     async def clear(self) -> None:

@@ -24,6 +24,7 @@ from pawl.core.model.settings.policy import BackupConfig, PolicyConfig, SoakConf
 from pawl.core.model.version import Minor
 from pawl.core.model.waivers import Waiver
 from pawl.core.ports.balancer import Balancer
+from pawl.core.ports.cloud import CloudAccess
 from pawl.core.ports.groups import GroupDriver
 from pawl.core.ports.journal import Journal
 from pawl.core.ports.kubespray import KubesprayInventory
@@ -116,6 +117,7 @@ class SimSession(CompatibleCluster):
         self.balancer: Balancer | None = (
             ports.SimBalancer(self.process) if world.has_balancer else None
         )
+        self.cloud: CloudAccess | None = None
         self.templates: Templates | None = None
         self.groups: dict[str, GroupDriver] = {
             name: SimGroupDriver(self.process, name) for name in world.groups

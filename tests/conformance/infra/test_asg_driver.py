@@ -7,10 +7,15 @@ from typing import Any
 
 import pytest
 from anyio.lowlevel import checkpoint
+from msgspec.structs import replace
 
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.settings.groups import GroupConfig, TerraformGroupConfig
+from pawl.infra.aws.access import AwsAccess
 from pawl.infra.aws.discovery import Discovery, discover
 from pawl.infra.aws.driver import INTERFERING_PROCESSES
+from pawl.infra.aws.instances import instance_state
+from pawl.simulator.cluster import SimCluster
 from support.moto_server import REGION, Account, moto
 
 pytestmark = pytest.mark.anyio
@@ -63,6 +68,25 @@ async def test_target_group_without_a_load_balancer_is_ignored(account: Account)
     arns = [account.target_group]
     account.scaling.attach_load_balancer_target_groups(**API, TargetGroupARNs=arns)
     assert (await account.driver("api").describe()).balancers == ()
+
+
+async def test_write_access_test_changes_nothing(account: Account) -> None:
+    attach(account, "aws-elb"), attach(account, "aws-nlb")
+    account.scaling.suspend_processes(**API, ScalingProcesses=["AZRebalance"])
+    driver, before = account.driver("api"), account.group("api")
+    group = await driver.describe()
+    targets = [await driver.targets(balancer.name) for balancer in group.balancers]
+    terraform = TerraformGroupConfig(directory=".", resource="aws_instance.etcd")
+    configs = (
+        GroupConfig(name="api", role="worker", asg="api"),
+        GroupConfig(name="etcd", role="etcd", terraform=terraform),
+    )
+    access = AwsAccess(account.aws, replace(SimCluster().config, groups=configs))
+    members = replace(group, name="etcd", role="etcd", can_stop=True)
+    assert await access.denials([group, members], drains_api=True) == []
+    assert account.group("api") == before
+    assert [await driver.targets(balancer.name) for balancer in group.balancers] == targets
+    assert await instance_state(account.aws, group.machines[0].id) == "running"
 
 
 async def test_forged_input_cannot_terminate_other_instances(account: Account) -> None:

@@ -8,9 +8,10 @@ termination of an instance. An instance's ID is its host name.
 
 from __future__ import annotations
 
+import math
 import random
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -20,14 +21,18 @@ from pawl.core.adapters.hosts.inventory import Inventory
 from pawl.core.model.errors import PawlError, Unreachable
 from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Unread
 from pawl.core.model.facts.groups import GroupRole
+from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.ports.observer import ALL_PARTS, Sample, StatePart
+from pawl.infra.aws.access import AwsAccess
 from pawl.infra.aws.api import classify_error
 from pawl.infra.aws.balancer import AwsBalancer
 from pawl.infra.aws.driver import AsgDriver
+from pawl.infra.aws.group_reader import GroupReader
 from pawl.infra.aws.targets import TargetGroup
 from pawl.simulator.cluster import SimCluster, SimSession
+from pawl.simulator.group_driver import SimGroupDriver
 from pawl.simulator.hosts import BALANCER
 from pawl.simulator.observer import SimObserver
 from pawl.simulator.process import PawlProcess
@@ -122,6 +127,9 @@ class SimAws:
         self.world = world
         self.refuses = refuses
         self.calls: list[tuple[str, str]] = []
+        self.expires_at: float | None = None
+        """When the credentials of the pawl processes that start from now on expire."""
+        self.is_revoked = False
         self.keeps_clients = False
         """Whether the load balancer preserves client IP addresses."""
         self.targets = {name: Target() for name in world.balancer}
@@ -241,6 +249,8 @@ class SimAws:
     def _deregister_targets(self, TargetGroupArn: str, Targets: list[Answer]) -> Answer:
         for each in Targets:
             name = each["Id"]
+            if name not in self.world.hosts:  # AWS ignores it (DeregisterTargets reference).
+                continue
             if other := self.target_groups.get(TargetGroupArn):
                 other.deregistered.setdefault(name, self.world.now)
                 self.world.changed("leave-balancer", name)
@@ -334,7 +344,9 @@ class SimAws:
             ],
         }
 
-    def _describe_auto_scaling_groups(self, AutoScalingGroupNames: list[str]) -> Answer:
+    def _describe_auto_scaling_groups(
+        self, AutoScalingGroupNames: list[str], PaginationConfig: Answer
+    ) -> Answer:
         self._before = [b for b in self._before if b[0] > self.world.now]
         visible = self._before[0][1] if self._before else self._groups_now()
         return {"AutoScalingGroups": [visible[n] for n in AutoScalingGroupNames if n in visible]}
@@ -366,10 +378,16 @@ class SimAws:
     def _describe_auto_scaling_instances(self, InstanceIds: list[str]) -> Answer:
         return {"AutoScalingInstances": [{"AutoScalingGroupName": "api"}]}
 
-    def _describe_scaling_activities(self, AutoScalingGroupName: str, MaxRecords: int) -> Answer:
+    def _describe_scaling_activities(
+        self, AutoScalingGroupName: str, PaginationConfig: Answer
+    ) -> Answer:
         return {"Activities": [{"StatusMessage": "InsufficientInstanceCapacity"}]}
 
-    def _update_auto_scaling_group(self, AutoScalingGroupName: str, MaxSize: int) -> Answer:
+    def _update_auto_scaling_group(
+        self, AutoScalingGroupName: str, MaxSize: int | None = None
+    ) -> Answer:
+        if MaxSize is None:
+            return {}
         if MaxSize < self.world.groups[AutoScalingGroupName].size:
             self.world.violations.append(f"the maximum size shrank {AutoScalingGroupName}")
         self.groups[AutoScalingGroupName].max_size = MaxSize
@@ -444,10 +462,16 @@ class SimAws:
 class _Caller:
     def __init__(self, aws: SimAws, process: PawlProcess) -> None:
         self._aws = aws
-        self._process = process
+        self.process = process
+        self.expires_at = aws.expires_at
+        self.failure: str | None = None
 
     async def __call__(self, service: str, operation: str, /, **arguments: Any) -> Answer:
-        await self._process.spend(CALL)
+        world = await self.process.spend(CALL)
+        if self._aws.is_revoked or world.now >= (self.expires_at or math.inf):
+            error = classify_error(service, operation, "ExpiredToken", "The token has expired.")
+            self.failure = str(error)
+            raise error
         return self._aws.answer(service, operation, arguments)
 
 
@@ -523,12 +547,18 @@ class AwsCluster(SimCluster):
             load_balancer=LoadBalancerConfig(kind="aws-nlb", name=ARN),
         )
 
+    def drivers(self, caller: _Caller, groups: Sequence[GroupConfig]) -> dict[str, AsgDriver]:
+        reader = GroupReader(caller, [g.asg for g in groups])
+        return {
+            g.name: AsgDriver(g, caller, SimGroupDriver(caller.process, g.name).publish, reader)
+            for g in groups
+        }
+
     def session(self, name: str = "pawl") -> SimSession:
         session = super().session(name)
         caller = self.aws.of(session.process)
-        session.groups = {
-            g.name: AsgDriver(g, caller, session.groups[g.name].publish) for g in self.config.groups
-        }
+        session.cloud = AwsAccess(caller, self.config)
+        session.groups = {**self.drivers(caller, self.config.groups)}
         inventory = Inventory(self.config.hosts, session.groups)
 
         def planes() -> tuple[HostConfig, ...]:

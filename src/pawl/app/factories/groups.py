@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.ports.groups import GroupDriver
 from pawl.infra.aws.driver import AsgDriver
+from pawl.infra.aws.group_reader import GroupReader
 from pawl.infra.command_driver import CommandDriver
 from pawl.infra.group_commands import GroupCommands
 from pawl.infra.publishers import Publisher
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 def create_drivers(session: HostSession) -> dict[str, GroupDriver]:
     """Return the drivers by group name, in the order of pawl.yaml."""
     config = session.config
+    reader = GroupReader(session.aws, [group.asg for group in config.groups if group.asg])
     drivers: dict[str, GroupDriver] = {}
     for group in config.groups:
         work_dir = session.state_dir / "groups" / group.name
@@ -32,10 +34,10 @@ def create_drivers(session: HostSession) -> dict[str, GroupDriver]:
             drivers[group.name] = TerraformDriver(group, module, work_dir, commands, session.aws)
         elif module and not group.publisher:
             publish = partial(publish_asg, module, group, work_dir)
-            drivers[group.name] = AsgDriver(group, session.aws, publish)
+            drivers[group.name] = AsgDriver(group, session.aws, publish, reader)
         else:
             publisher = session.publishers.get(group.name, commands)
-            drivers[group.name] = AsgDriver(group, session.aws, publisher.publish)
+            drivers[group.name] = AsgDriver(group, session.aws, publisher.publish, reader)
     return drivers
 
 

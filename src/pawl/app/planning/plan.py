@@ -34,6 +34,7 @@ from pawl.app.planning.releases import (
 )
 from pawl.app.runs.packs import fault_findings
 from pawl.core.engine.checksums import collect_checksums
+from pawl.core.engine.cloud_access import access_findings
 from pawl.core.engine.run_records import close_if_superseded
 from pawl.core.model import pod_network
 from pawl.core.model.actions import BackupEtcd
@@ -167,6 +168,7 @@ async def _plan_upgrade(
         findings=(
             *upgrade.findings,
             *fault_findings(cluster),
+            *await access_findings(cluster, upgrade, state),
             *await cluster.unmatched_names(state, upgrade),
             *await earlier_attempts(cluster, upgrade),
         ),

@@ -22,6 +22,7 @@ from pawl.app.rollbacks.restarts import with_forced_restarts
 from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
 from pawl.core.engine import plan_records
 from pawl.core.engine.checksums import with_rollback_checksums
+from pawl.core.engine.cloud_access import access_findings
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.actions.repair import FAILED_TOO
 from pawl.core.model.binaries import Binaries
@@ -120,6 +121,7 @@ async def plan_for_target(
         if plan.replaces_without_api:
             plan = with_findings(cluster, plan, state, repair_blockers(state, plan))
         warnings = (*incident_findings(plan, state, cluster.config), *warnings)
+    warnings = (*warnings, *await access_findings(cluster, plan, state))
     return replace(plan, findings=(*plan.findings, *warnings)).with_digest()
 
 

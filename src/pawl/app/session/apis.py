@@ -152,6 +152,7 @@ class ApiSession(HostSession):
             directory=self.path.resolve().parent,
             kubeconfig=self._child_kubeconfig,
             state=self.state_dir,
+            environment=self._aws_variables,
         )
 
     @cached_property

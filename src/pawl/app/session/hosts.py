@@ -12,11 +12,11 @@ from pawl.app.session.local import LocalSession
 
 if TYPE_CHECKING:
     from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
+    from pawl.core.ports.cloud import CloudAccess
     from pawl.core.ports.groups import GroupDriver
     from pawl.core.ports.hosts import Runtime
     from pawl.core.ports.inuse import FlagValidator
     from pawl.core.ports.templates import Templates
-    from pawl.infra.aws.api import Aws
     from pawl.infra.publishers import Publisher
     from pawl.infra.terraform_cli.command import Terraform
     from pawl.infra.terraform_cli.root_module import RootModule
@@ -80,10 +80,10 @@ class HostSession(LocalSession):
         return terraform
 
     @cached_property
-    def aws(self) -> Aws:
-        from pawl.infra.aws.api import BotoClient
+    def cloud(self) -> CloudAccess | None:
+        from pawl.infra.aws.access import AwsAccess
 
-        return BotoClient(self.config.aws.region)
+        return AwsAccess(self.aws, self.config) if self.config.groups or self._uses_aws else None
 
     @cached_property
     def inventory(self) -> Inventory:

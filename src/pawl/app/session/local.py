@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from pawl.core.ports.journal import Journal, OwnPlans
     from pawl.core.ports.lock import LocalLock
     from pawl.core.ports.prober import Prober
+    from pawl.infra.aws.api import BotoClient
     from pawl.infra.git import Git
 
 
@@ -77,7 +78,26 @@ class LocalSession:
     def child_environment(self, kept: Collection[str] = ()) -> dict[str, str]:
         """Return the environment variables for a child process, including `kubeconfig`. The
         variables in `kept` may select another cluster."""
-        return for_cluster(os.environ, os.fspath(self.kubeconfig), kept)
+        pinned = {n: v for n, v in self._aws_variables.items() if not (n in kept and os.getenv(n))}
+        return for_cluster(os.environ, os.fspath(self.kubeconfig), kept) | pinned
+
+    @cached_property
+    def aws(self) -> BotoClient:
+        """Return the client that all of this process's AWS calls share."""
+        from pawl.infra.aws.api import BotoClient
+
+        return BotoClient(self.config.aws.region)
+
+    @property
+    def _uses_aws(self) -> bool:
+        config, balancer = self.config, self.config.load_balancer
+        is_balanced = balancer is not None and balancer.kind in ("aws-nlb", "aws-elb")
+        is_named = bool(config.aws.region) or any(group.asg for group in config.groups)
+        return not config.simulator and (is_balanced or is_named)
+
+    @cached_property
+    def _aws_variables(self) -> dict[str, str]:
+        return self.aws.child_variables() if self._uses_aws else {}
 
     @cached_property
     def clock(self) -> Clock:

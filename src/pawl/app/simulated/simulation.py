@@ -38,7 +38,7 @@ SIMULATED_ATTRIBUTES = (
     "add_ons", "api_facts", "artifacts", "balancer", "clock", "etcd", "holders", "hooks", "hosts",
     "inventory_source", "kube", "kubeadm", "lease", "groups", "flag_validator", "prober",
     "pod_network", "read_host_usage", "runtime", "scan_source", "temporary_changes", "workloads",
-    "templates",
+    "templates", "cloud",
     "object_source",
 )  # fmt: skip
 """The `Session` attributes that are replaced with their simulated versions from `SimSession`."""

@@ -25,15 +25,22 @@ TIMEOUT_STATUSES = (124, 137)
 class LiveHooks:
     """Runs hooks for a live cluster.
 
-    Workstation hooks run in `directory`, with KUBECONFIG set to `kubeconfig`. The output of a hook
-    can contain secrets, so it goes only to a private file in the `state` directory.
+    Workstation hooks run in `directory`, with KUBECONFIG set to `kubeconfig` and the additional
+    variables in `environment`. The output of a hook can contain secrets, so it goes only to a
+    private file in the `state` directory.
     """
 
     def __init__(
-        self, hosts: SshHosts, *, directory: Path, kubeconfig: PathLike[str], state: Path
+        self,
+        hosts: SshHosts,
+        *,
+        directory: Path,
+        kubeconfig: PathLike[str],
+        state: Path,
+        environment: Mapping[str, str] | None = None,
     ) -> None:
         self._hosts, self._directory, self._kubeconfig = hosts, directory, kubeconfig
-        self._state = state
+        self._state, self._environment = state, environment or {}
 
     def save_output(self, name: str, output: str) -> str:
         return save_output(self._state, name, output)
@@ -74,7 +81,7 @@ class LiveHooks:
                 result = await commands.run(
                     hook.command,
                     self._directory,
-                    variables,
+                    {**self._environment, **variables},
                     timeout,
                     kubeconfig=self._kubeconfig,
                     pass_fds=(lock.fileno(),),

@@ -20,6 +20,7 @@ from pawl.core.ports.add_ons import AddOns
 from pawl.core.ports.artifacts import Artifacts
 from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.clock import Clock
+from pawl.core.ports.cloud import CloudAccess
 from pawl.core.ports.etcd import Etcd
 from pawl.core.ports.groups import GroupDriver
 from pawl.core.ports.hooks import Hooks
@@ -100,6 +101,8 @@ class ClusterPorts(Protocol):
     def balancer(self) -> Balancer | None: ...
     @property
     def groups(self) -> Mapping[str, GroupDriver]: ...
+    @property
+    def cloud(self) -> CloudAccess | None: ...
     @property
     def templates(self) -> Templates | None: ...
     @property

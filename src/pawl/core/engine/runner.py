@@ -28,6 +28,7 @@ from pawl.core.decision.completion import Completion
 from pawl.core.decision.decide import Done, Halt, Start, Wait, decide
 from pawl.core.engine import plan_records, preparation, run_records, upgrade_records
 from pawl.core.engine.active_steps import ActiveSteps
+from pawl.core.engine.cloud_access import AccessGuard
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.engine.concurrent import first_exception
 from pawl.core.engine.effects import EffectHook, Effects, NoHook
@@ -47,9 +48,9 @@ from pawl.core.model import replay, run_state
 from pawl.core.model.actions import Preflight
 from pawl.core.model.conditions import Violated
 from pawl.core.model.errors import JournalLost, PawlError, Refused, Unreachable
-from pawl.core.model.events import RunEnded, RunStarted, StateObserved, StepDone, Waiting
+from pawl.core.model.events import Paused, RunEnded, RunStarted, StateObserved, StepDone, Waiting
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
 from pawl.core.planning.rollback.progress import urgent_repair
 from pawl.core.ports.lock import LocalLock, LockRecord
@@ -109,6 +110,7 @@ class Runner:
         self._recovery = Recovery(self._fence, plan, ports.config.load_balancer, executor)
         self._broken_links: dict[tuple[float | None, frozenset[str]], str | None] = {}
         self._active = ActiveSteps()
+        self._access = AccessGuard(ports, plan)
         self._limit = ""
         self._completion = Completion(plan)
         self._cluster = StateCache(ports.observer, self._active, HostOutages(self._journal))
@@ -180,6 +182,7 @@ class Runner:
             self._plan, initial_view, state, self._ports.config
         ):
             raise Refused(clock_errors)
+        await self._access.require_access(initial_view, state)
         for error in await self._acquire(state, initial_view.epoch, previous):
             self._report_wait(str(error))
         self._lock.note(
@@ -296,10 +299,14 @@ class Runner:
                 continue
             view = replay.mark_interrupted(self._journal.view(), self._active.steps)
             view = self._record_completed_steps(view, state)
+            if self._pauses_for_credentials(view):
+                continue
             is_restarting = any(s.action.on_control_plane for s in self._active.steps.values())
             if not (is_restarting or steps.stop_reason()) and urgent_repair(self._plan, state):
                 self._active.failed = "The rollback has stopped, because a repair must come first."
             if not self._active.steps:
+                if self._active.failed and (cause := self._access.failure(view)):
+                    return await ending.end("paused", cause)  # The step could not read the cloud.
                 if self._active.failed:  # A failure takes precedence over a stop request.
                     return await ending.end("failed", self._active.failed)
                 if self._stop.reason() and not view.aborted:
@@ -325,7 +332,8 @@ class Runner:
                 case Start() if shortage := await steps.capacity_blocker(decision.step, state):
                     self._journal.waiting("", shortage)
                 case Start() if not steps.stop_reason() and steps.can_start(decision.step):
-                    steps.begin(decision, view, state)
+                    if not self._pauses_for_credentials(view, decision.step):
+                        steps.begin(decision, view, state)
                     if self._cluster.age > MAX_STATE_AGE_SECONDS:
                         state = await self._cluster.refresh(state)
                     continue
@@ -350,6 +358,13 @@ class Runner:
                 continue
             for_cluster = isinstance(decision, Wait) and decision.until is not None
             state = await self._cluster.refresh(state, for_cluster=for_cluster)
+
+    def _pauses_for_credentials(self, view: RunState, step: Step | None = None) -> bool:
+        """Pause the run if its cloud credentials require that, and return whether it did."""
+        why = None if view.paused else self._access.pause_reason(view, step)
+        if why:
+            self._journal.append(Paused(why=why, by="pawl", **self._journal.stamp()))
+        return why is not None
 
     async def _with_broken_link(self, why: str, view: RunState, state: ClusterState) -> str:
         """Add the broken link, if any, for which a running etcd member has stayed unhealthy.

@@ -11,6 +11,7 @@
     ├── Fenced                   another process has taken over; stop immediately
     ├── JournalLost              the journal cannot be read or written
     ├── Unreachable              a source did not respond in time
+    │   ├── CredentialsFailed    the cloud credentials do not work; pause the run
     │   └── InspectionFailed     SSH works, but the host cannot be inspected
     └── ArtifactError            an artifact is unavailable or has the wrong checksum
 
@@ -135,6 +136,10 @@ class JournalLost(PawlError):
 class Unreachable(PawlError):
     """A data source, such as a host or an API, did not respond in time. Its state is unknown, which
     does not mean that it is unhealthy."""
+
+
+class CredentialsFailed(Unreachable):
+    """The cloud credentials are missing, have expired or were rejected."""
 
 
 class InspectionFailed(Unreachable):

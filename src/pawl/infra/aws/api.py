@@ -1,21 +1,18 @@
-"""AWS API client, and the mapping from AWS error codes to pawl exceptions.
-
-Credentials and the region come from the standard AWS sources: environment variables, `~/.aws`, or
-the instance that pawl runs on. pawl never stores or logs them.
-"""
+"""AWS API client, and the mapping from AWS error codes to pawl exceptions."""
 
 from __future__ import annotations
 
-import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, Protocol
 
 import anyio.to_thread
 
 from pawl.core.adapters.call_log import CHANGE, POLL, logged
-from pawl.core.model.errors import ConfigError, PawlError, StepFailed, Temporary, Unreachable
+from pawl.core.model.errors import CredentialsFailed, PawlError, StepFailed, Temporary, Unreachable
+from pawl.infra.aws.pages import call_with_all_pages
+from pawl.infra.aws.session import AwsSession, credentials_failed
 
-CONNECT_SECONDS, READ_SECONDS, ATTEMPTS = 3.0, 10.0, 4
-"""Timeouts and maximum attempts for one API call. botocore retries transient errors."""
 TRANSIENT_CODES = frozenset(
     {
         "InternalError",
@@ -38,9 +35,12 @@ AUTH_FAILURE_CODES = frozenset(
         "AuthFailure",
         "ExpiredToken",
         "ExpiredTokenException",
+        "IncompleteSignature",
         "InvalidClientTokenId",
+        "MissingAuthenticationToken",
         "RequestExpired",
         "SignatureDoesNotMatch",
+        "UnrecognizedClientException",
     }
 )
 """Error codes from the common AWS errors and from EC2 and Auto Scaling
@@ -57,7 +57,8 @@ class AwsError(StepFailed):
 
 class Aws(Protocol):
     async def __call__(self, service: str, operation: str, /, **arguments: Any) -> dict[str, Any]:
-        """Call an AWS API operation by its boto3 name, such as ("ec2", "describe_instances").
+        """Call an AWS API operation by its boto3 name, such as ("ec2", "describe_instances"). The
+        response contains all pages.
 
         Raises:
             Unreachable: AWS cannot be reached.
@@ -72,16 +73,13 @@ def classify_error(
     """Convert an AWS error response to the matching pawl exception.
 
     Throttling and any HTTP 5xx `status` become `Temporary`, regardless of the error code. Rejected
-    credentials become `Unreachable`. All other errors become `AwsError`.
+    credentials become `CredentialsFailed`. All other errors become `AwsError`.
     """
     call = f"{service} {operation}"
     if code in TRANSIENT_CODES or status >= 500:
         return Temporary(f"AWS is temporarily unable to process {call} ({code}).", delay=5.0)
     if code in AUTH_FAILURE_CODES:
-        return Unreachable(
-            f"AWS rejected the credentials for {call} ({code}); renew them, then test them with "
-            "`aws sts get-caller-identity` as the same user"
-        )
+        return credentials_failed(f"AWS rejected them for {call} ({code})")
     if code in ACCESS_DENIED_CODES:
         return AwsError(
             f"AWS denied access to {call}: {message} Attach the policies in deploy/aws/iam/ to "
@@ -94,59 +92,69 @@ def classify_error(
 class BotoClient:
     """Implements `Aws` by calling boto3 in worker threads. An empty `region` uses the default.
 
-    A boto3 client keeps the credentials it was created with. When AWS rejects them, the client is
-    recreated in a new session so that it picks up renewed credentials.
+    Attributes:
+        failure: See `CloudAccess.failure`.
     """
 
     def __init__(self, region: str = "", endpoint: str = "") -> None:
-        self._region = region
-        self._endpoint = endpoint
-        self._clients: dict[str, Any] = {}
-        self._client_lock = threading.Lock()
+        self._session = AwsSession(region, endpoint)
+        self.failure: str | None = None
+
+    @property
+    def expires_at(self) -> float | None:
+        return self._session.expires_at
+
+    def child_variables(self) -> dict[str, str]:
+        """Return the variables that select pawl's region and account. There are none if AWS cannot
+        be used, which the first call then reports."""
+        try:
+            with _errors_of("sts", "assume_role"):
+                return self._session.child_variables()
+        except PawlError:
+            return {}
 
     async def __call__(self, service: str, operation: str, /, **arguments: Any) -> dict[str, Any]:
-        def call_api() -> dict[str, Any]:
-            from botocore.exceptions import BotoCoreError, ClientError
+        def attempt() -> dict[str, Any]:
+            with _errors_of(service, operation):
+                return call_with_all_pages(self._session.client(service), operation, arguments)
 
+        def call_api() -> dict[str, Any]:
             try:
-                answer = getattr(self._client(service), operation)(**arguments)
-            except ClientError as error:
-                details = error.response.get("Error", {})
-                code, message = str(details.get("Code", "")), str(details.get("Message", error))
-                status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 400)
-                if code in AUTH_FAILURE_CODES:
-                    self._clients.pop(service, None)
-                raise classify_error(service, operation, code, message, status) from error
-            except BotoCoreError as error:
-                self._clients.pop(service, None)
-                raise Unreachable(f"cannot call AWS {service} {operation}: {error}") from error
-            return dict(answer)
+                return attempt()
+            except CredentialsFailed:  # The call had no effect.
+                if not self._session.reload():
+                    raise
+            return attempt()
 
         is_read = operation.startswith(("describe_", "get_", "list_"))
         with logged("aws", f"{service} {operation}", POLL if is_read else CHANGE):
-            return await anyio.to_thread.run_sync(call_api, abandon_on_cancel=True)
+            try:
+                answer = await anyio.to_thread.run_sync(call_api, abandon_on_cancel=True)
+            except CredentialsFailed as error:
+                self.failure = str(error)
+                raise
+        self.failure = None
+        return answer
 
-    def _client(self, service: str) -> Any:
-        """Return the cached client for an AWS service.
 
-        Creating a client takes about half a second and must be done by one thread at a time.
-        """
-        with self._client_lock:
-            if service not in self._clients:
-                try:
-                    import boto3
-                    from botocore.config import Config
-                except ImportError as error:
-                    problem = "boto3 is missing. Reinstall pawl with the extra: '.[aws]'"
-                    raise ConfigError("AWS", [problem]) from error
-                self._clients[service] = boto3.Session().client(
-                    service,
-                    region_name=self._region or None,
-                    endpoint_url=self._endpoint or None,
-                    config=Config(
-                        connect_timeout=CONNECT_SECONDS,
-                        read_timeout=READ_SECONDS,
-                        retries={"mode": "standard", "total_max_attempts": ATTEMPTS},
-                    ),
-                )
-            return self._clients[service]
+@contextmanager
+def _errors_of(service: str, operation: str) -> Iterator[None]:
+    """Convert botocore's exceptions to pawl's."""
+    try:
+        yield
+    except PawlError:  # botocore may be missing.
+        raise
+    except Exception as error:
+        from botocore.exceptions import BotoCoreError, ClientError, RefreshWithMFAUnsupportedError
+
+        if isinstance(error, ClientError):
+            details = error.response.get("Error", {})
+            code, message = str(details.get("Code", "")), str(details.get("Message", error))
+            status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 400)
+            raise classify_error(service, operation, code, message, status) from error
+        # The credentials can also expire between two pages or two attempts of a call.
+        if type(error) in (RuntimeError, RefreshWithMFAUnsupportedError):
+            raise credentials_failed(error) from error
+        if isinstance(error, BotoCoreError):
+            raise Unreachable(f"cannot call AWS {service} {operation}: {error}") from error
+        raise

@@ -75,12 +75,11 @@ async def _add_groups(aws: Aws, roles: Mapping[str, GroupRole], found: Discovery
         found.notes.append(f"no Auto Scaling group in this account contains {abbreviate(others)}")
     entries: dict[str, dict[str, Any]] = {}
     notes: list[str] = []
-    for asg in sorted(members):
+    for asg, group in sorted((await groups.describe_all(aws, sorted(members))).items()):
         role, *other_roles = {roles[i] for i in members[asg]}
         if other_roles:
             found.notes.append(f"{asg} was omitted: it has both control plane nodes and workers")
             continue
-        group = await groups.describe(aws, asg)
         name = sanitize_cluster_name(group.tags.get(KOPS_TAG) or group_name(group.tags, asg))
         if cluster := cluster_of(group.tags):
             found.sections["cluster"] = sanitize_cluster_name(cluster)
@@ -106,8 +105,8 @@ async def _add_balancer(
         found.sections["load_balancer"] = {"kind": kind, "name": chosen[0]}
     if len(serving) > 1:
         found.notes.append(
-            f"the API servers are behind {' and '.join(serving)}; pawl drains them only from the "
-            "one that you set in `load_balancer`"
+            f"the API servers are behind {' and '.join(serving)}; check that `load_balancer` "
+            "names the one of the API endpoint"
         )
 
 

@@ -17,6 +17,7 @@ from pawl.core.ports.groups import Gate, LeaseCheck
 from pawl.infra.aws import groups, problems
 from pawl.infra.aws.api import Aws, AwsError
 from pawl.infra.aws.attachments import Attachments
+from pawl.infra.aws.group_reader import GroupReader
 from pawl.infra.aws.groups import AutoScalingGroup
 from pawl.infra.group_cache import GroupCache
 
@@ -24,6 +25,9 @@ CONSISTENCY_SECONDS = 30
 """Maximum seconds to wait for a change to become visible in the AWS API."""
 INTERFERING_PROCESSES = ("AZRebalance", "AlarmNotification", "InstanceRefresh", "ScheduledActions")
 """Auto Scaling processes that could launch instances, or terminate them without a drain."""
+REFRESH_CHECK_SECONDS = 60.0
+"""Seconds between the checks for an instance refresh in a group that pawl is not changing. AWS has
+no request that covers several groups."""
 
 
 class AsgDriver(Attachments):
@@ -31,6 +35,7 @@ class AsgDriver(Attachments):
 
     Args:
         publish: Updates the group's template to a version.
+        reader: Polls this group together with the cluster's other groups.
     """
 
     def __init__(
@@ -38,11 +43,16 @@ class AsgDriver(Attachments):
         config: GroupConfig,
         aws: Aws,
         publish: Callable[[str, Gate], Awaitable[None]],
+        reader: GroupReader | None = None,
     ) -> None:
         super().__init__(aws)
         self._config, self._publish = config, publish
         self._name = {"AutoScalingGroupName": config.asg}
-        self._cache = GroupCache()
+        self._reader = reader or GroupReader(aws, [config.asg])
+        self._cache = GroupCache[Group]()
+        self._is_held = False
+        self._refreshes: list[GroupProblem] = []
+        self._refreshes_due = float("-inf")
         self._addresses: dict[str, str] = {}
         self._contents: dict[groups.Template, str] = {}
         self._hooks: list[groups.LifecycleHook] = []
@@ -54,10 +64,11 @@ class AsgDriver(Attachments):
 
     async def publish(self, version: str, gate: Gate) -> None:
         await self._publish(version, gate)
-        await self._cache.clear()
+        self._refreshes_due = float("-inf")  # A new template can start a refresh.
+        await self._forget()
 
     async def hold(self) -> None:
-        group = await self._read()
+        group, self._is_held = await self._read(), True
         if processes := self._held_processes(group) - group.suspended:
             await self._aws(
                 "autoscaling", "suspend_processes", **self._name, ScalingProcesses=sorted(processes)
@@ -70,7 +81,7 @@ class AsgDriver(Attachments):
                 f"the saved settings of the Auto Scaling group {self._config.asg} are invalid: "
                 "restore its maximum size and suspended processes manually."
             )
-        group = await self._read()
+        group, self._is_held = await self._read(), False
         max_size = max(int(settings["max_size"]), group.desired)  # a lower value would scale in
         if group.max_size > peak_size:  # Someone else has set this value.
             max_size = group.max_size
@@ -93,7 +104,7 @@ class AsgDriver(Attachments):
     async def surge(self, size: int, check_lease: LeaseCheck) -> None:
         group = await self._read()
         if size < group.desired and size < sum(not i.is_leaving for i in group.instances):
-            await self._cache.clear()  # AWS would choose an instance and terminate it
+            await self._forget()  # AWS would choose an instance and terminate it
             raise Temporary(f"The group {group.name} has just launched an instance.", 1.0)
         if size > group.max_size:
             await check_lease()
@@ -127,15 +138,18 @@ class AsgDriver(Attachments):
                 response = await self._aws("ec2", "get_console_output", InstanceId=machine_id)
                 return str(response.get("Output", ""))
             response = await self._aws(
-                "autoscaling", "describe_scaling_activities", **self._name, MaxRecords=1
+                "autoscaling",
+                "describe_scaling_activities",
+                **self._name,
+                PaginationConfig={"MaxItems": 1, "PageSize": 1},
             )
         except PawlError:
             return ""
         return "".join(a.get("StatusMessage", "") for a in response.get("Activities", ()))
 
     async def _observe(self, *, fresh: bool) -> Group:
-        aws, group = self._aws, await self._read()
-        current = [await groups.resolve(aws, template) for template in group.templates]
+        aws = self._aws
+        group, current = await self._reader.read(self._config.asg, fresh=fresh)
         for template in {*current, *(i.template for i in group.instances)} - self._contents.keys():
             self._contents[template] = await groups.content_of(aws, template)
         contents = {self._contents[template] for template in current}
@@ -147,6 +161,10 @@ class AsgDriver(Attachments):
                 *problems.hook_problems(group, self._hooks),
                 *await problems.stack_problems(aws, group),
             ]
+        is_refreshing = any(problem.kind == "rollout-active" for problem in self._refreshes)
+        if fresh or self._is_held or is_refreshing or anyio.current_time() >= self._refreshes_due:
+            self._refreshes = await problems.refresh_problems(aws, group)
+            self._refreshes_due = anyio.current_time() + REFRESH_CHECK_SECONDS
         return Group(
             name=self._config.name,
             role=self._config.role,
@@ -175,7 +193,7 @@ class AsgDriver(Attachments):
             problems=(
                 *problems.setting_problems(group),
                 *(problems.rebalancing_problems(group) if self._config.surge else ()),
-                *await problems.refresh_problems(aws, group),
+                *self._refreshes,
                 *self._lasting_problems,
             ),
         )
@@ -190,6 +208,10 @@ class AsgDriver(Attachments):
     async def _read(self) -> AutoScalingGroup:
         return await groups.describe(self._aws, self._config.asg)
 
+    async def _forget(self) -> None:
+        await self._reader.clear()
+        await self._cache.clear()
+
     async def _set_max_size(self, size: int) -> None:
         await self._aws("autoscaling", "update_auto_scaling_group", **self._name, MaxSize=size)
 
@@ -202,5 +224,5 @@ class AsgDriver(Attachments):
                         return
                 await anyio.sleep(1.0)
         finally:
-            await self._cache.clear()
+            await self._forget()
         raise Temporary(f"AWS does not report the change to the group {self._config.asg} yet.", 5.0)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -17,6 +17,8 @@ HEALTH_REPLACEMENT_PROCESSES = {"HealthCheck", "ReplaceUnhealthy"}
 does not terminate them."""
 MAX_FILTER_VALUES = 200
 """Maximum number of values that EC2 accepts in one filter."""
+MAX_GROUP_NAMES = 100
+"""Maximum number of names in one DescribeAutoScalingGroups request, given that page size."""
 
 
 class Template(msgspec.Struct, frozen=True):
@@ -87,15 +89,32 @@ class AutoScalingGroup(msgspec.Struct, frozen=True, kw_only=True):
 
 async def describe(aws: Aws, name: str) -> AutoScalingGroup:
     """Fetch an Auto Scaling group. Raise `StepFailed` if it does not exist."""
-    response = await aws(
-        "autoscaling", "describe_auto_scaling_groups", AutoScalingGroupNames=[name]
-    )
-    if not response.get("AutoScalingGroups"):
-        raise StepFailed(
-            f"the Auto Scaling group {name} does not exist: check `groups` and `aws.region` in "
-            "pawl.yaml"
+    found = await describe_all(aws, [name])
+    if name not in found:
+        raise missing(name)
+    return found[name]
+
+
+async def describe_all(aws: Aws, names: Sequence[str]) -> dict[str, AutoScalingGroup]:
+    """Fetch the existing groups with these names, by name."""
+    found = {}
+    for start in range(0, len(names), MAX_GROUP_NAMES):
+        response = await aws(
+            "autoscaling",
+            "describe_auto_scaling_groups",
+            AutoScalingGroupNames=list(names[start : start + MAX_GROUP_NAMES]),
+            PaginationConfig={"PageSize": MAX_GROUP_NAMES},
         )
-    return parse(response["AutoScalingGroups"][0])
+        for group in map(parse, response.get("AutoScalingGroups", ())):
+            found[group.name] = group
+    return found
+
+
+def missing(name: str) -> StepFailed:
+    return StepFailed(
+        f"the Auto Scaling group {name} does not exist: check `groups` and `aws.region` in "
+        "pawl.yaml"
+    )
 
 
 def parse(group: Mapping[str, Any]) -> AutoScalingGroup:
@@ -145,13 +164,17 @@ async def lifecycle_hooks(aws: Aws, name: str) -> list[LifecycleHook]:
     ]
 
 
-async def resolve(aws: Aws, template: Template) -> Template:
-    """Replace the version `$Latest` or `$Default` with the number that it currently refers to."""
-    if not template.version.startswith("$"):
-        return template
-    response = await aws("ec2", "describe_launch_templates", LaunchTemplateIds=[template.id])
-    field = "LatestVersionNumber" if template.version == "$Latest" else "DefaultVersionNumber"
-    return Template(template.id, str(response["LaunchTemplates"][0][field]))
+async def resolve(aws: Aws, templates: Collection[Template]) -> dict[Template, Template]:
+    """Map each template to itself, with the current number in place of `$Latest` or `$Default`."""
+    resolved = {t: t for t in templates if not t.version.startswith("$")}
+    if aliases := [t for t in templates if t not in resolved]:
+        ids = sorted({t.id for t in aliases})
+        response = await aws("ec2", "describe_launch_templates", LaunchTemplateIds=ids)
+        found = {each["LaunchTemplateId"]: each for each in response["LaunchTemplates"]}
+        for alias in aliases:
+            field = "LatestVersionNumber" if alias.version == "$Latest" else "DefaultVersionNumber"
+            resolved[alias] = Template(alias.id, str(found[alias.id][field]))
+    return resolved
 
 
 async def content_of(aws: Aws, template: Template) -> str:

@@ -92,7 +92,9 @@ async def test_instances_are_compared_with_every_template_of_a_mixed_group() -> 
     ]
     group = await describe(
         {"MixedInstancesPolicy": {"LaunchTemplate": mixed}, "Instances": instances},
-        LaunchTemplates=[{"DefaultVersionNumber": 2, "LatestVersionNumber": 7}],
+        LaunchTemplates=[
+            {"LaunchTemplateId": "amd", "DefaultVersionNumber": 2, "LatestVersionNumber": 7}
+        ],
     )
     assert [m.outdated for m in group.machines] == [False, False, True, True]
     assert (group.revision, len(group.active)) == ("amd:2 arm:7", 3)

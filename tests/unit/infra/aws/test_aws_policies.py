@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import ast
 import json
+import re
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from botocore import xform_name
+from botocore.config import Config
 from botocore.session import get_session
 
-from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.errors import CredentialsFailed, StepFailed, Temporary
 from pawl.infra.aws.api import AwsError, classify_error
+from pawl.infra.aws.pages import call_with_all_pages
 from support.paths import ROOT
 
 SERVICES = {"ec2": "ec2", "autoscaling": "autoscaling", "cloudformation": "cloudformation"}
@@ -52,6 +56,40 @@ def test_policies_allow_exactly_the_calls_that_pawl_makes() -> None:
     assert allowed("run") == used - reads
 
 
+def test_every_call_reads_all_pages() -> None:
+    """botocore's service models show which responses have pages. The first one here is empty."""
+    session, paged = get_session(), set()
+    settings = Config(region_name="eu-central-1", parameter_validation=False)
+    for service in {service for service, _ in calls()}:
+        client = session.create_client(
+            service, aws_access_key_id="a", aws_secret_access_key="b", config=settings
+        )
+        pages: list[dict[str, Any]] = []
+        client.meta.events.register(
+            "before-call", lambda pages=pages, **_: (SimpleNamespace(status_code=200), pages.pop(0))
+        )
+        for operation in {name for owner, name in calls() if owner == service}:
+            name = client.meta.method_to_api_mapping[operation]
+            shape = client.meta.service_model.operation_model(name).output_shape
+            fields = shape.members if shape else {}
+            for token in (f for f in fields if f.lower().endswith(("token", "marker"))):
+                lists = [f for f, each in fields.items() if each.type_name == "list"]
+                pages += [{token: "2"}, {field: [{}] for field in lists}]
+                response = call_with_all_pages(client, operation, {})
+                assert (pages, any(map(response.get, lists))) == ([], True), operation
+                paged.add(operation)
+    assert {"describe_instance_refreshes", "describe_load_balancers"} <= paged
+
+
+def test_no_module_bypasses_the_client_or_its_pagination() -> None:
+    for file in (ROOT / "src/pawl").rglob("*.py"):
+        code = file.read_text(encoding="utf-8")
+        if re.search(r"(import|from) boto", code):
+            assert file.name in ("api.py", "pages.py", "session.py"), file
+        if file.parent.name == "aws":
+            assert not re.search(r"\b(NextToken|Marker|MaxRecords|MaxResults)=", code), file
+
+
 def test_write_access_is_scoped_to_one_cluster() -> None:
     """A name prefix is not enough: `shop-*` also matches the groups of the cluster `shop-prod`."""
     for statement in json.loads((ROOT / "deploy/aws/iam/run.json").read_text())["Statement"]:
@@ -81,7 +119,7 @@ def test_transient_errors_are_classified_as_temporary() -> None:
     ("code", "kind", "message"),
     [
         ("Throttling", Temporary, "temporarily unable to process ec2 describe_instances"),
-        ("ExpiredToken", Unreachable, "renew them"),
+        ("ExpiredToken", CredentialsFailed, "Renew them"),
         ("UnauthorizedOperation", AwsError, "deploy/aws/iam/"),
         ("ValidationError", AwsError, "AWS rejected ec2 describe_instances: invalid filter."),
     ],

@@ -95,7 +95,7 @@ def test_credentials_renewed_during_a_run_are_used(
         await aws("autoscaling", "suspend_processes", AutoScalingGroupName="web")
 
     try:
-        with pytest.raises(Unreachable, match="renew them"):
+        with pytest.raises(Unreachable, match="Renew them"):
             anyio.run(query, "OLD")
         anyio.run(query, "RENEWED")
     finally:

@@ -1,0 +1,85 @@
+"""Test pawl's write access to AWS with calls that change nothing.
+
+Auto Scaling and Elastic Load Balancing have no dry run. Each call here is authorized by the same
+statement of deploy/aws/iam/run.json as the calls that have no harmless form.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Sequence
+from typing import Protocol
+
+from pawl.core.model.facts.groups import Group
+from pawl.core.model.settings.config import Config
+from pawl.infra.aws.api import ACCESS_DENIED_CODES, Aws, AwsError
+
+NO_INSTANCE = "i-00000000000000000"
+
+
+class AwsWithCredentials(Aws, Protocol):
+    @property
+    def failure(self) -> str | None: ...
+    @property
+    def expires_at(self) -> float | None: ...
+
+
+class AwsAccess:
+    """Implements `CloudAccess`. It makes no call for a cluster that does not use AWS."""
+
+    def __init__(self, aws: AwsWithCredentials, config: Config) -> None:
+        self._aws, self._config = aws, config
+
+    @property
+    def failure(self) -> str | None:
+        return self._aws.failure
+
+    @property
+    def expires_at(self) -> float | None:
+        return self._aws.expires_at
+
+    async def denials(self, groups: Sequence[Group], *, drains_api: bool) -> list[str]:
+        found = [denial for group in groups async for denial in self._group_denials(group)]
+        balancers = {balancer.name for group in groups for balancer in group.balancers}
+        api = self._config.load_balancer
+        if drains_api and api and api.kind in ("aws-nlb", "aws-elb"):
+            balancers.add(api.name)
+        for name in sorted(balancers):
+            if await _is_denied(self._deregister_nothing(name)):
+                found.append(f"deregister an instance from {name}.")
+        return found
+
+    async def _group_denials(self, group: Group) -> AsyncIterator[str]:
+        aws, config = self._aws, next(g for g in self._config.groups if g.name == group.name)
+        if config.asg:
+            name = {"AutoScalingGroupName": config.asg}
+            # An update keeps each property that it omits (UpdateAutoScalingGroup reference).
+            is_denied = group.surges and await _is_denied(
+                aws("autoscaling", "update_auto_scaling_group", **name)
+            )
+            if not is_denied and "Launch" not in group.settings.get("suspended", "").split():
+                is_denied = await _is_denied(
+                    aws("autoscaling", "resume_processes", **name, ScalingProcesses=["Launch"])
+                )
+            if is_denied:
+                yield f"change the Auto Scaling group {config.asg}."
+        elif config.terraform and not config.terraform.stop and group.can_stop and group.active:
+            ids = [machine.id for machine in group.active]
+            if await _is_denied(aws("ec2", "stop_instances", InstanceIds=ids, DryRun=True)):
+                yield f"stop the instances of group {group.name}."
+
+    async def _deregister_nothing(self, name: str) -> None:
+        """Deregister an instance that does not exist, which DeregisterTargets ignores."""
+        if name.startswith("arn:"):
+            targets = [{"Id": NO_INSTANCE}]
+            await self._aws("elbv2", "deregister_targets", TargetGroupArn=name, Targets=targets)
+        else:
+            arguments = {"LoadBalancerName": name, "Instances": [{"InstanceId": NO_INSTANCE}]}
+            await self._aws("elb", "deregister_instances_from_load_balancer", **arguments)
+
+
+async def _is_denied(call: Awaitable[object]) -> bool:
+    try:
+        await call
+    except AwsError as error:  # Other errors, such as DryRunOperation, are no denial.
+        return error.code in ACCESS_DENIED_CODES
+    return False
