@@ -96,7 +96,8 @@ def test_killed_upgrade_replaces_every_machine_without_user_impact(
     assert aws.group_settings() == settings
     aws.account.tofu("plan", "-detailed-exitcode")  # fails unless the plan is empty
     calls = logged_calls(aws)
-    assert sum(call["Action"] == "StopInstances" for call in calls) == 3
+    stops = [call for call in calls if call["Action"] == "StopInstances"]
+    assert sum("DryRun" not in call for call in stops) == 3
     assert hooks == ["join", "leave"] * 4, "each successor was InService first"
     assert denied_calls(aws, calls) == []
     assert cluster.member_ids() == member_ids
