@@ -39,7 +39,7 @@ EXCEPTIONS = {
     "core/verify/prober/http2.py": (1, "implements Http2Connection"),
     "core/verify/prober/proxy.py": (1, "connects to the proxy"),
     "core/verify/prober/services.py": (1, "NodePorts, and URLs that have no proxy"),
-    "infra/aws/api.py": (1, "the AWS SDK reads the same variables"),
+    "infra/aws/session.py": (1, "the AWS SDK reads the same variables"),
     "postgres/database.py": (2, NOT_HTTP),
     "rehearsal/client.py": (2, LOCAL),
     "rehearsal/isolation.py": (3, LOCAL),

@@ -78,7 +78,7 @@ class AwsSession:
     def child_variables(self) -> dict[str, str]:
         """Return the variables that give a child process the same region and the same account."""
         with self._lock:
-            session, variables = self._open(), {}
+            session, variables = self._open(), dict[str, str]()
             if region := session.region_name:
                 # boto3 reads only the second name. The Go SDK and the AWS CLI v2 prefer the first.
                 variables |= {"AWS_REGION": region, "AWS_DEFAULT_REGION": region}
