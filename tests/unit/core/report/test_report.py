@@ -12,6 +12,7 @@ from pawl.core.model import probe_records as ev
 from pawl.core.model.actions import Finalization, Preflight, UpgradeEtcdMember
 from pawl.core.model.plan import Plan, Source, Step, Target
 from pawl.core.model.verification import MetricEvaluation
+from pawl.core.model.waivers import Waiver
 from pawl.core.report import html, markdown
 from pawl.core.report import report as model
 from pawl.core.report.measured import measure
@@ -324,3 +325,10 @@ def test_times_include_the_zone_and_the_date_when_it_changes() -> None:
     assert "started 2026-12-23 22:28 UTC" in text
     assert "| preflight | done | 22:28:00 |" in text
     assert "| upgrade | done | 12-24 " in text
+
+
+def test_run_after_a_repair_lists_the_waivers_of_the_repair() -> None:
+    waiver = Waiver(code="PAWL-B004", owner="ana", reason="INC-2", expires="2027-01-31")
+    repair = msgspec.structs.replace(PLAN, kind="repair", waivers=(waiver,))
+    report = model.build(PLAN, run(), None, repairs=[(repair, [])])
+    assert "Remove the waivers that only this upgrade needed: PAWL-B004." in report.follow_ups
