@@ -52,9 +52,16 @@ class Elb:
             {
                 "InstanceId": instance,
                 "State": "InService" if self._routed.get(instance) in up else "OutOfService",
+                "Description": self._description(instance),
             }
             for instance in {**self._registered, **self._routed}
         ]
+
+    def _description(self, instance: str) -> str:
+        """Return one of the texts that the API reference lists for `InstanceState`."""
+        if instance not in self._registered:
+            return "Instance deregistration currently in progress."
+        return "N/A" if instance in self._routed else "Instance registration is still in progress."
 
     def target_health(self, port: int) -> list[FakeHealthStatus]:
         """Return the response of DescribeTargetHealth for targets with this port."""
@@ -63,6 +70,8 @@ class Elb:
             state = "healthy" if each["State"] == "InService" else "unhealthy"
             if each["InstanceId"] not in self._registered:
                 state = "draining"
+            elif each["InstanceId"] not in self._routed:
+                state = "initial"
             found.append(FakeHealthStatus(each["InstanceId"], str(port), None, state))
         return found
 

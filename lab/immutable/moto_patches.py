@@ -21,6 +21,8 @@ from moto.ec2.responses.instances import InstanceResponse
 from moto.elbv2.models import FakeTargetGroup
 from moto.route53.responses import Route53
 
+from lab.immutable import documented
+
 
 @cache
 def apply() -> None:
@@ -62,6 +64,7 @@ def apply() -> None:
         (Route53, "_get_bool_param", _private_with_vpc),
     ):
         setattr(wrapped, name, partialmethod(wrapper, getattr(wrapped, name)))
+    documented.apply()
 
 
 def _user_data(version: Any) -> Any:
@@ -75,7 +78,11 @@ def _no_instance_refreshes(_: Any) -> Any:
 
 
 def _update_balancers(backend: Any, name: str) -> None:
-    """Register each instance once. moto does not allow deregistering the instances of a group."""
+    """Register each instance once. moto does not allow deregistering the instances of a group.
+
+    An instance that is launched while AddToLoadBalancer is suspended is never registered (Auto
+    Scaling User Guide, "Suspend and resume a process").
+    """
     group = backend.autoscaling_groups[name]
     launched = [
         state

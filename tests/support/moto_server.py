@@ -1,7 +1,7 @@
 """Runs a moto server that contains a cluster's Auto Scaling groups and load balancers.
 
-moto stores the requested changes but does not simulate delays. It can only verify that API calls
-are well-formed and reach the server.
+moto stores the requested changes but does not simulate delays. It verifies that API calls are
+well-formed, and `lab.immutable.documented` adds short pages and the limits of a group.
 """
 
 from __future__ import annotations

@@ -417,7 +417,7 @@ class SimAws:
         before = set(group.revisions)
         group.fill(self.world)
         for new in (host for host in group.revisions if host not in before):
-            # Any zone with the fewest instances (User Guide, "Instance distribution").
+            # Any zone with the fewest instances (Developer Guide, "Auto Scaling Behavior").
             if sizes := self.zone_sizes(name):
                 emptiest = [zone for zone in sizes if sizes[zone] == min(sizes.values())]
                 asg.zones[new] = self._random.choice(emptiest)
@@ -437,8 +437,8 @@ class SimAws:
         group.size -= ShouldDecrementDesiredCapacity
         del group.revisions[name]
 
-        # AWS deregisters the instance first, and waits for the deregistration delay (User Guide,
-        # "Amazon EC2 Auto Scaling instance lifecycle").
+        # A termination is only a request, and a deregistered target keeps its connections for the
+        # delay (TerminateInstanceInAutoScalingGroup and DeregisterTargets, API reference).
         others = [t for t in self.target_groups.values() if name in t.registered]
         ends = [t.deregistered.setdefault(name, world.now) + t.delay for t in others]
         seconds = asg.hook + max([0.0, *(end - world.now for end in ends)])

@@ -1,7 +1,7 @@
 """Keep a group's zones balanced while a surge replaces its machines.
 
 A provider launches each machine in a zone with the fewest machines, and breaks ties as it likes
-(Amazon EC2 Auto Scaling User Guide, "Instance distribution"). The group ends balanced only if the
+(AWS Auto Scaling Developer Guide, "Auto Scaling Behavior"). The group ends balanced only if the
 last machine that pawl deletes is in the zone that has the additional machine at that time.
 
 Deleting a machine in the successor's zone does not achieve that: it restores the tie, and the last
