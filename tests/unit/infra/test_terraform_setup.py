@@ -256,6 +256,12 @@ def test_unsuitable_state_is_refused(states: dict[str, Any], reason: str) -> Non
         GroupFinder(plan(states), members, lambda *_: "").groups([])
 
 
+def test_nodes_without_provider_ids_are_not_blamed_on_the_workspace() -> None:
+    found = plan({"aws_autoscaling_group.api": {"name": "api"}})
+    with pytest.raises(Refused, match="no AWS provider ID"):
+        GroupFinder(found, [Member("control-plane", NODE.addresses)], lambda *_: "").groups([])
+
+
 @pytest.mark.parametrize(
     ("unit", "manager", "is_in_place_possible"),
     [

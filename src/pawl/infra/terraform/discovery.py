@@ -74,6 +74,13 @@ class GroupFinder:
                 f"{policy.WRONG_STATE_HINT} For other kinds of group, use `pawl init --no-ssh` and "
                 "docs/how-to/group-commands.md."
             )
+            has_groups = any(r.type == "aws_autoscaling_group" for r in self._plan.resource_changes)
+            if has_groups and not any(member.instance for member in self._members):
+                reason = (
+                    "The nodes have no AWS provider ID, so pawl cannot match them with the Auto "
+                    "Scaling groups in the Terraform state. Run `pawl init --no-ssh`, and add each "
+                    "group to pawl.yaml with `asg` and `terraform` (docs/how-to/machine-groups.md)."
+                )
             raise Refused(self._blank or [reason])
         self.notes += self._blank
         for index, entry in enumerate(entries):

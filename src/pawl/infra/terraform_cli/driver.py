@@ -297,7 +297,10 @@ class TerraformDriver:
         resources = [whole.resource(m.resource) for m in machines]
         targets = [target for m in machines for target in m.targets]
         can_stop = bool(self._config.stop or (self._aws and all(map(groups.can_stop, resources))))
-        problems = [*groups.deposed_problems(own), *_unsafe(policy.data_loss_blockers(own))]
+        listed = tuple(groups.machines(own, recreation))
+        outdated = {m.name: own.machines[m.name] for m in listed if m.outdated}
+        losses = policy.data_loss_blockers(replace(recreation, machines=outdated))
+        problems = [*groups.deposed_problems(own), *_unsafe(losses)]
         is_settled = not problems and not any(whole.resource(t).is_incomplete for t in targets)
         if not can_stop and groups.detaches_while_running(own):
             problems.append(
@@ -313,7 +316,7 @@ class TerraformDriver:
                 name=self._group.name,
                 role=self._group.role,
                 size=len(machines),
-                machines=tuple(groups.machines(own, recreation)),
+                machines=listed,
                 revision=groups.revision(recreation, first),
                 can_stop=can_stop,
                 problems=tuple(problems),
