@@ -15,7 +15,7 @@ from pawl.core.drain.inventory.classify import (
 )
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, Method, MoveConstraints
 from pawl.core.drain.inventory.pdb_analysis import PdbAnalysis
-from pawl.core.drain.planning.obstacles import Obstacle, Resolution
+from pawl.core.drain.planning.obstacles import DEGRADED_REMEDY, Obstacle, Resolution
 from pawl.core.model.findings import Code, Severity, Subject
 from pawl.core.model.kube.facts import Claim, Controller, Pod, PodShape
 from pawl.core.model.kube.quantity import format_bytes
@@ -126,7 +126,7 @@ def _unhealthy_pods(
             "are "
             "required."
         ),
-        remedy="" if resolution else "Fix the pods, or relax the PDB for the upgrade.",
+        remedy=DEGRADED_REMEDY if resolution else "Fix the pods, or relax the PDB for the upgrade.",
         resolution=resolution,
         severity=Severity.WARNING if resolution else Severity.BLOCKER,
     )
