@@ -52,6 +52,7 @@ class LabGroup:
         self._lab, self._role = lab, role
         self._product = "etcd" if role == "etcd" else "kubernetes"
         self.listing = lab.dir.path / "groups" / f"{role}.json"
+        self._fault = self.listing.with_suffix(".fault")
 
     def create(self) -> None:
         """Adopt the existing machines, and use the version of the first one as the template."""
@@ -61,12 +62,18 @@ class LabGroup:
     def publish(self, version: str) -> None:
         self._save(version, self._load()[1])
 
+    def break_next_member(self) -> None:
+        """Make etcd exit on the next machine, after `kubeadm join` has added its member."""
+        self._fault.touch()
+
     def surge(self, size: int) -> None:
         version, _ = self._load()
         self._save(version, size)
         for _ in range(size - len(self._machines())):
             name = f"{self._role}-{secrets.token_hex(3)}"
-            self._lab.add(name, self._role, versions={self._product: version})
+            flags = {"etcd": ("--no-such-flag",)} if self._fault.exists() else {}
+            self._fault.unlink(missing_ok=True)
+            self._lab.add(name, self._role, versions={self._product: version}, flags=flags)
         self._save(version, size)
 
     def retire(self, machine_id: str, *, shrink: bool) -> None:

@@ -30,7 +30,8 @@ GAPS = {
     "Kubernetes": "The data for 1.38 comes from 1.38.0-rc.0, and has no checksums, release notes, "
     "add-on ranges or new `lint --fix` conversions.",
     "etcd": "The downgrade to 3.4 is only simulated in machine groups. The link check has run with "
-    "three members of 3.4 to 3.6.",
+    "three members of 3.4 to 3.6. Stacked etcd in a group has run only with three machines, a "
+    "surge and the `command` driver.",
     "Rollbacks": "Kubespray and systemd units after finalization, and the manual restore without "
     "SSH, are untested. The repair of etcd, systemd units and machine groups is only simulated. "
     "`--emulate` has run only with 1.34 emulating 1.33, and 1.33 emulating 1.32.",

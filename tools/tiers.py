@@ -207,6 +207,12 @@ SHARDS = {
         artifacts="cluster",
         newest=False,
     ),
+    "stacked-group": Tier(
+        "A kubeadm control plane group with stacked etcd is upgraded and rolled back",
+        exclusive_labs=_labs("stacked_group"),
+        artifacts="cluster",
+        newest=False,
+    ),
     "node-faults": Tier(
         "A host firewall, and a new node that lacks a DaemonSet",
         exclusive_labs=_labs("node_faults"),

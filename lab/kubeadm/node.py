@@ -128,10 +128,11 @@ def first_boot(
     Control plane nodes join one at a time, because etcd accepts only one learner. `then` is
     appended to the unit file.
     """
-    planes = [m for m in seed.machines if m.role == "control-plane"]
+    founders = {m.name for m in seed.lab.initial_machines()}
+    planes = [m for m in seed.machines if m.role == "control-plane" and m.name in founders]
     waits = _WAIT.format(seed.lab.network.mirror, 80)
     runtime, _ = _runtime(seed)
-    if seed.machine == planes[0]:
+    if seed.machine in planes[:1]:
         verb, documents = "init", init
     else:
         verb, documents = "join", [_join(seed)]
@@ -145,6 +146,10 @@ def first_boot(
         documents[0]["nodeRegistration"]["ignorePreflightErrors"] = ["NumCPU"]
     elif (config := kernel_config()) and config.is_relative_to("/boot"):
         files[str(config)] = File(config.read_bytes())  # machines lack a separate /boot partition
+    if flags := seed.machine.flags.get("etcd"):
+        documents[0]["patches"] = {"directory": vm_node.PATCHES}
+        patch = [{"op": "add", "path": "/spec/containers/0/command/-", "value": f} for f in flags]
+        files.text(f"{vm_node.PATCHES}/etcd+json.json", json.dumps(patch))
     if seed.lab.slow_host:
         _adapt_to_slow_host(seed, files, documents)
         if verb == "init":  # kubeadm tries to create the DNS Service only once, for 10 seconds

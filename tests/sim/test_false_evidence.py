@@ -35,7 +35,9 @@ LAYOUTS: dict[str, dict[str, Any]] = {
     "kubeadm": {},
     "units": {"kubeadm": False},
     "groups": {"groups": ("etcd", "control-plane", "worker")},
+    "stacked": {"groups": ("control-plane", "worker"), "kubeadm": True},
 }
+IN_GROUPS = ("groups", "stacked")
 OPERATIONS = {
     "upgrade": (OLD, NEW, f"upgrade --to {NEW} --etcd {NEW_ETCD} --yes"),
     "patch": (OLD, PATCH, f"upgrade --to {PATCH} --etcd {NEW_ETCD} --yes"),
@@ -54,6 +56,11 @@ ONSETS = {
     "running": ("stage", "snapshot", "publish", "drain", "cordon", "stop"),
     "stopped": ("stop", "remove-machine"),
 }
+MEMBERSHIP_ONSETS = {
+    "added": ("add-member",),
+    "promoted": ("promote-member",),
+    "removed": ("remove-member",),
+}
 """The changes after the first of which the evidence becomes false."""
 MAX_SECONDS = 3600.0
 SAMPLE = (
@@ -65,6 +72,7 @@ SAMPLE = (
     "kubeadm-patch-nodes-empty-alone-start",
     "units-repair-watch-empty-fault-stopped",
     "groups-upgrade-nodes-stale-fault-running",
+    "stacked-patch-etcd-refuses-alone-removed",
 )
 """The cases that `make test` runs."""
 
@@ -72,19 +80,22 @@ SAMPLE = (
 def cases() -> list[str]:
     """Return each combination of a source, a mode, a fault and an onset.
 
-    All twelve combinations of a layout and an operation would take an hour, so they rotate. The
-    most dangerous cases run with all twelve: a healthy component seems to be down, while another
-    one really is.
+    All combinations of a layout and an operation would take over an hour, so they rotate. The
+    most dangerous cases run with all of them: a healthy component seems to be down, while another
+    one really is. For stacked etcd in a group, the fault also begins at each membership change.
     """
     runs = [f"{layout}-{operation}" for layout, operation in product(LAYOUTS, OPERATIONS)]
     generator, found = random.Random(1), list(SAMPLE)
     for source, mode in product(SOURCES, MODES):
-        possible = [run for run in runs if not (run.startswith("groups") and "ssh" in source)]
+        possible = [run for run in runs if not ("ssh" in source and run.startswith(IN_GROUPS))]
         variants = list(product(("alone", "fault"), ONSETS))
         for run, (fault, onset) in zip(generator.sample(possible, 6), variants, strict=True):
             found.append(f"{run}-{source}-{mode}-{fault}-{onset}")
         if source.endswith("2") and mode == "refuses":
             found += [f"{run}-{source}-{mode}-fault-start" for run in possible]
+        if source in ("etcd2", "etcd", "api"):
+            variants = list(product(("alone", "fault"), MEMBERSHIP_ONSETS))
+            found += [f"stacked-patch-{source}-{mode}-{fault}-{onset}" for fault, onset in variants]
     return list(dict.fromkeys(found))
 
 
@@ -173,7 +184,7 @@ async def run_with_waivers(drill: Drill, line: str) -> int:
 async def prepared_drill(layout: str, operation: str) -> Drill:
     drill = await small_drill(OPERATIONS[operation][0], etcd_version=OLD_ETCD, **LAYOUTS[layout])
     drill.settings["policy"]["soak"]["etcd"] = 2
-    if (layout, operation) == ("groups", "upgrade"):
+    if layout in IN_GROUPS and operation == "upgrade":
         assert await drill.pawl("check waive PAWL-G008 '*' --reason tested") == 0
     if operation == "repair":
         drill.crash(API, "cp-1")
@@ -198,7 +209,7 @@ async def test_false_evidence_does_no_harm(case: str) -> None:
 
     def begin_if_due(verb: str, target: str) -> None:
         World.changed(world, verb, target)
-        if verb in ONSETS[onset] and not evidence.begun.is_set():
+        if verb in (ONSETS | MEMBERSHIP_ONSETS)[onset] and not evidence.begun.is_set():
             begin()
 
     vars(world)["changed"] = begin_if_due

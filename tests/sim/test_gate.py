@@ -45,7 +45,7 @@ WORKERS = target_for("worker")
 OPT_OUT = "karpenter.sh/do-not-disrupt"
 
 
-@pytest.mark.parametrize("scenario", ["systemd", "groups"])
+@pytest.mark.parametrize("scenario", ["systemd", "groups", "remove-member"])
 @virtual
 async def test_each_kind_of_action_is_refused_after_each_fault(scenario: str) -> None:
     assert await sweep(scenario, exhaustive=False) == []

@@ -33,7 +33,9 @@ LAYOUTS: dict[str, dict[str, Any]] = {
     "kubeadm": {},
     "units": {"kubeadm": False},
     "groups": {"groups": ("etcd", "control-plane", "worker")},
+    "stacked": {"groups": ("control-plane", "worker"), "kubeadm": True},
 }
+IN_GROUPS = ("groups", "stacked")
 COMPONENTS = {
     "api": API,
     "manager": "kube-controller-manager",
@@ -55,13 +57,16 @@ def cases() -> list[str]:
     for layout, phase, fault, count in product(LAYOUTS, PHASES, ("crash", "unready"), (1, 2, 3)):
         for component in PHASES[phase]:
             is_hung = (phase, fault, component) == ("nodes", "unready", "manager")
-            if is_hung and layout == "kubeadm":
+            if is_hung and layout in ("kubeadm", "stacked"):
                 continue  # The liveness probe turns this into a crash loop.
             if is_hung and layout == "units" and count < 3:
                 continue  # Another instance leads, and pawl observes only the process.
             # There are two workers. A soak has two new etcd members, or one new group machine.
             most = 2 if component in ("kubelet", "etcd") else 3
-            if count <= (1 if (layout, phase, component) == ("groups", "soak", "api") else most):
+            most = 1 if layout in IN_GROUPS and (phase, component) == ("soak", "api") else most
+            # `kubeadm join` needs the API and etcd's quorum, so their loss needs a manual repair.
+            most -= layout == "stacked" and (component, most) in (("api", 3), ("etcd", 2))
+            if count <= most:
                 found.append(f"{layout}-{component}-{count}-{phase}-{fault}")
     return found
 
@@ -90,7 +95,9 @@ def inject(drill: Drill, component: str, count: int, fault: str) -> None:
             unit.ready_at = inf
 
 
-@pytest.mark.parametrize("case", sampled(cases(), "units-api-2-soak-crash"))
+@pytest.mark.parametrize(
+    "case", sampled(cases(), "units-api-2-soak-crash", "stacked-etcd-1-soak-crash")
+)
 @virtual
 async def test_following_the_first_advice_repairs_the_cluster(case: str) -> None:
     layout, name, count, phase, fault = case.split("-")
@@ -100,13 +107,13 @@ async def test_following_the_first_advice_repairs_the_cluster(case: str) -> None
     def is_due() -> bool:
         if phase == "nodes":
             return bool(upgraded_hosts(drill, "kubelet"))
-        needed = 2 if name == "etcd" else 1 if layout == "groups" else 3
+        needed = 2 if name == "etcd" else 1 if layout in IN_GROUPS else 3
         return len(upgraded_hosts(drill, component)) >= needed
 
     if phase == "external":
         inject(drill, component, int(count), fault)
     else:
-        if layout == "groups":
+        if layout in IN_GROUPS:
             assert await drill.pawl("check waive PAWL-G008 '*' --reason tested") == 0
         soaks = drill.settings["policy"]["soak"]
         soaks.update({"node": 90} if phase == "nodes" else {"control_plane": 180, "etcd": 90})
@@ -118,7 +125,7 @@ async def test_following_the_first_advice_repairs_the_cluster(case: str) -> None
         soaks.update(control_plane=2, etcd=2)
     await drill.wait(120)
     await follow_advice(drill, line, lambda: runs_everywhere(drill))
-    has_deleted_all_nodes = (layout, name, count) == ("groups", "kubelet", "2")  # As advised.
+    has_deleted_all_nodes = layout in IN_GROUPS and (name, count) == ("kubelet", "2")  # As advised.
     assert drill.world.pods.lowest["web"] > 0 or has_deleted_all_nodes
 
 
@@ -341,7 +348,7 @@ async def test_following_the_first_advice_repairs_an_api_extension(
     if phase == "external":
         break_backend()
     else:
-        if layout == "groups":
+        if layout in IN_GROUPS:
             assert await drill.pawl("check waive PAWL-G008 '*' --reason tested") == 0
         drill.settings["policy"]["soak"]["node"] = 180
         drill.once(lambda: upgraded_hosts(drill, "kubelet"), break_backend, 60)

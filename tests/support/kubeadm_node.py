@@ -21,6 +21,7 @@ from pawl.core.adapters.kubeadm.port import LiveKubeadm
 from pawl.core.model.actions import AnyAction, SyncKubeadmConfig, UpgradeAddOns
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
+from pawl.core.model.errors import ArtifactError
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.core.model.kube.kinds import PATHS
@@ -79,15 +80,15 @@ def path_of(subject: str) -> str:
     return f"{namespaced_path(namespace[0], kind) if namespace else PATHS[kind]}/{name}"
 
 
-def upgrade_steps(*versions: str) -> list[AnyAction]:
+def upgrade_steps(*versions: str, host: str = HOST) -> list[AnyAction]:
     """Return the actions that upgrade kubeadm's objects to each of these versions in turn."""
     old: Json = dict.fromkeys(KUBEADM_ADD_ONS, ())
     return [
         action
         for version in versions
         for action in (
-            SyncKubeadmConfig(host=HOST, target=version),
-            UpgradeAddOns(host=HOST, target=version, old=old),
+            SyncKubeadmConfig(host=host, target=version),
+            UpgradeAddOns(host=host, target=version, old=old),
         )
     ]
 
@@ -99,6 +100,8 @@ class Cache(dict[str, Path]):
         return tuple(map(Version.parse, self))
 
     async def fetch(self, component: str, version: Version | str, **_: Any) -> Artifact:
+        if str(version) not in self:
+            raise ArtifactError(f"{component} {version} is not in the cache")
         files = (ArtifactFile(name="kubeadm", path=self[str(version)], sha256="", size=0),)
         parsed = Version.parse(str(version))
         return Artifact(component=component, version=parsed, files=files, source="test")
@@ -194,7 +197,9 @@ class Node:
                     found[subject] = await self.get(subject)
         return found
 
-    async def preview(self, target: str, *actions: AnyAction) -> list[ObjectUpdate]:
+    async def preview(
+        self, target: str, *actions: AnyAction, ssh: bool = True
+    ) -> list[ObjectUpdate]:
         """Return what a plan with these actions does to the objects."""
         plan = Plan(
             cluster="test",
@@ -206,7 +211,7 @@ class Node:
             ),
             steps=tuple(Step(id=str(n), phase="add-ons", action=a) for n, a in enumerate(actions)),
         )
-        return await self.kubeadm.preview(plan, plan.steps, [HOST])
+        return await self.kubeadm.preview(plan, plan.steps, [HOST] if ssh else [])
 
     async def upgrade(self, version: str) -> list[UnannouncedChange]:
         """Perform kubeadm's steps for a staged version, and return what pawl has restored."""

@@ -24,6 +24,7 @@ from pawl.app.rollbacks.restore import (
 from pawl.core.engine.run_journal import read_run_outline
 from pawl.core.model.actions.action import is_unread
 from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.plan import Origin, Plan, Target
@@ -370,6 +371,7 @@ async def _alternatives(
     minors = [Version.parse(m.version).minor_line for m in state.members if m.version]
     keeps_etcd = is_whole and older and minors and not (target.etcd or request.etcd)
     can_downgrade = keeps_etcd and all(member.healthy for member in state.members)
+    can_downgrade = can_downgrade and not machines.has_stacked_etcd(state)
     if can_downgrade and not etcd.downgrade_blocker(max(minors), Version.parse(older)):
         found.append(Alternative(_ETCD_TOO, replace(request, etcd=older)))
     for run in dict.fromkeys(record.run for record in reverted):

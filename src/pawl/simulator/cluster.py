@@ -187,7 +187,7 @@ class SimCluster:
                 parts["kubelet"] = kubernetes
             self._host(f"cp-{i}", f"198.18.2.{i}", roles, parts)
             if kubeadm:
-                self._run_as_pods(world.hosts[f"cp-{i}"])
+                world.hosts[f"cp-{i}"].use_static_pods(tuple(c for c in STATIC_PODS if c in parts))
                 world.nodes[f"cp-{i}"] = SimNode(
                     name=f"cp-{i}", host=f"cp-{i}", kubelet=kubernetes, kube_proxy=""
                 )
@@ -252,20 +252,6 @@ class SimCluster:
         unit.state, unit.version, unit.ready_at = "up", version, self.world.created_at - 3600
         unit.checksum = host.staged_checksum(component, version)
         unit.since = self.world.created_at - 3600
-
-    def _run_as_pods(self, host: SimHost) -> None:
-        """Turn the host's components into static pods, as kubeadm does.
-
-        The API server uses only the local etcd member, and the kubelet and controllers use only the
-        local API server.
-        """
-        host.pods = tuple(c for c in STATIC_PODS if c in host.units)
-        own = f"https://{host.address}:6443"
-        host.api_server_urls = dict.fromkeys(
-            ("kubelet", "kube-controller-manager", "kube-scheduler"), own
-        )
-        flags = ("--etcd-servers=https://127.0.0.1:2379",)
-        host.flags["kube-apiserver"] = host.units["kube-apiserver"].flags = flags
 
     def _config(self, policy: PolicyConfig | None) -> Config:
         balanced = self.world.has_balancer

@@ -143,6 +143,7 @@ def _copy_group(cluster: SimCluster, group: Group, state: ClusterState) -> None:
     """Add a group, and start the components that its machines report through the APIs."""
     world, version, components = cluster.world, "", {machines.COMPONENTS[group.role]}
     members = [m for m in group.active if m.name in world.hosts]
+    stacked: tuple[str, ...] = ()
     for machine in members:
         host, node = world.hosts[machine.name], state.node_on(machine.name)
         host.up, host.group, host.machine_id = True, group.name, machine.id
@@ -151,12 +152,15 @@ def _copy_group(cluster: SimCluster, group: Group, state: ClusterState) -> None:
         components |= {"kubelet"} if node else set()
         for component in components if running else ():
             cluster.run_component(host, component, running)
+        if group.role == "control-plane" and (member := state.member(host.name)):
+            cluster.run_component(host, "etcd", member.version or "")
+            stacked = ("etcd",)
         version = running or version
     world.groups[group.name] = SimGroup(
         name=group.name,
         role=group.role,
         version=version,
-        components=tuple(sorted(components)),
+        components=(*stacked, *sorted(components)),
         size=len(members),
         identity=group.identity,
         can_surge=group.can_surge,

@@ -31,12 +31,16 @@ class Member:
     member_id: str
     fragmented_bytes: int = 0
     """The additional size of its database, which a defragmentation frees."""
+    address: str = ""
+    """The address in its URLs, if its machine can be deleted before it."""
 
 
 @dataclass
 class SimEtcd:
     world: World
     members: dict[str, Member] = field(default_factory=dict)
+    learners: dict[str, Member] = field(default_factory=dict)
+    """The members that `kubeadm join` has added, and has not promoted to `members` yet."""
     cluster: Minor = field(default_factory=lambda: Minor(3, 5))
     storage: Minor = field(default_factory=lambda: Minor(3, 5))
     downgrade: Minor | None = None
@@ -120,6 +124,22 @@ class SimEtcd:
         if len(up) < len(self.members) or self.downgrade is not None:
             return
         self.cluster = self.storage = min(Minor.parse(self.version(h)) for h in up)
+
+    def remove(self, member_id: str) -> None:
+        """Remove a member or a learner, whose process then exits after each start."""
+        world = self.world
+        for listed in (self.learners, self.members):
+            for name in [name for name, m in listed.items() if m.member_id == member_id]:
+                if name == self.leader:
+                    world.violations.append(f"etcd member {name} was removed while it led")
+                if world.api_ready(name):
+                    world.stopped_in_service(world.hosts[name])
+                del listed[name]
+                if not self.has_quorum():
+                    world.violations.append(f"etcd lost quorum by the removal of {name}")
+                if world.runs(name, "etcd"):
+                    world.crash_loop(world.hosts[name], "etcd")
+                world.changed("remove-member", name)
 
     def lead(self, host: str) -> None:
         self.leader = host

@@ -6,6 +6,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
+from msgspec.structs import replace
+
+from pawl.core.model.actions import UpgradeAddOns
 from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
 from pawl.core.model.errors import ArtifactError, StepFailed, Temporary
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, at_release
@@ -196,7 +199,7 @@ def coredns_of(kubernetes: str) -> str:
     return KUBEADM_COREDNS.get(min(minor, max(KUBEADM_COREDNS)), "1.8.6")
 
 
-def _start_rollout(world: World, part: KubeadmPart, version: str) -> bool:
+def _start_rollout(world: World, part: str, version: str) -> bool:
     """Set a simulated add-on's image to the one that this kubeadm version installs, and return
     whether the image changed.
 
@@ -224,12 +227,22 @@ class SimKubeadm(SimPort):
     async def preview(
         self, plan: Plan, steps: Sequence[Step], hosts: Sequence[str]
     ) -> list[ObjectUpdate]:
-        """Return the updates that a test has prepared. The simulator has no whole objects."""
+        """Return the updates that a test has prepared, and an empty one for each add-on that is
+        upgraded without a host. The simulator has no whole objects."""
         planned = {step.id for step in steps}
-        return [u for u in self._process.world.object_updates if u.step in planned]
+        updates = [u for u in self._process.world.object_updates if u.step in planned]
+        for step in steps:
+            if isinstance(action := step.action, UpgradeAddOns) and not action.host:
+                empty = ObjectUpdate(step=step.id, version=action.target, before={}, after={})
+                updates += [replace(empty, part=KUBEADM_ADD_ONS[name]) for name in action.old]
+        return updates
 
     async def write(self, update: ObjectUpdate) -> None:
-        raise StepFailed("the simulator has no saved objects to write.")
+        world = await self._call_api()
+        if update.after:
+            raise StepFailed("the simulator has no saved objects to write.")
+        if _start_rollout(world, update.part, update.version):
+            world.changed("kubeadm-upgrade", f"runner {update.part} {update.version}")
 
     async def differences(self, update: ObjectUpdate) -> list[UnannouncedChange]:
         return [c for c in self._process.world.foreign_changes if c.subject in update.after]

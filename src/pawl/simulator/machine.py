@@ -194,6 +194,20 @@ class SimHost:
         self.flags[component] = flags
         self.units.setdefault(component, Unit())
 
+    def use_static_pods(self, pods: tuple[str, ...]) -> None:
+        """Turn components into static pods, as kubeadm does.
+
+        The API server uses only the local etcd member, and the kubelet and controllers use only the
+        local API server.
+        """
+        self.pods = pods
+        own = f"https://{self.address}:6443"
+        self.api_server_urls = dict.fromkeys(
+            ("kubelet", "kube-controller-manager", "kube-scheduler"), own
+        )
+        flags = ("--etcd-servers=https://127.0.0.1:2379",)
+        self.flags["kube-apiserver"] = self.units["kube-apiserver"].flags = flags
+
     def staged_checksum(self, component: str, version: str) -> str:
         """Return the SHA-256 checksum of a staged binary, or "" if that version is not staged."""
         return self.staged.get(component, {}).get(version, {}).get(component, "")

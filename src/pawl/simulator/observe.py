@@ -24,6 +24,7 @@ from pawl.core.model.facts.startup import CrashEvidence
 from pawl.core.model.facts.workloads import DisruptionBudget, Workload
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.version import Minor
+from pawl.simulator.kubeadm_join import is_stacked
 from pawl.simulator.kubernetes.services import api_services
 
 if TYPE_CHECKING:
@@ -60,6 +61,8 @@ def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> C
         if not world.etcd.alive(member):
             unread.append(Unread(source=f"etcd status at {member}", why="connection refused"))
     for name, host in world.hosts.items():
+        if is_stacked(world, host) and name not in world.etcd.members:
+            unread.append(Unread(source=f"etcd at {name}", why="no voter has its address"))
         if "kube-apiserver" in host.units and not world.runs(name, "kube-apiserver"):
             unread.append(Unread(source=f"kube-apiserver on {name}", why="connection refused"))
     unread += [Unread(source=s, why="no answer") for s in sorted(world.silent)]
@@ -73,7 +76,7 @@ def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> C
         hosts=tuple(reuse.get(name) or observe_host(world, name, clock_offset) for name in names),
         members=()
         if "etcd member list" in world.silent
-        else tuple(_member(world, host) for host in sorted(world.etcd.members)),
+        else tuple(_member(world, h) for h in sorted(world.etcd.members | world.etcd.learners)),
         api_servers=tuple(
             _api_server(world, name)
             for name in names
@@ -110,14 +113,20 @@ def observe_host(world: World, name: str, clock_offset: float) -> Host:
             for c, unit in host.units.items()
             if c in CONTROL_PLANE[1:] and unit.restarts and not unit.up
         )
+        roles, installed = host.roles, (pod, *crashing) if host.image_id else crashing
+        if is_stacked(world, host):
+            roles = ("control-plane", "etcd")
+            if "etcd" in host.pods:
+                etcd = Installed(component="etcd", running_version=host.current["etcd"], pod=True)
+                installed = (etcd, *installed)
         return Host(
             name=name,
             address=host.address,
-            roles=host.roles,
+            roles=roles,
             pool=host.pool,
             group=host.group,
             ssh=False,
-            installed=(pod, *crashing) if host.image_id else crashing,
+            installed=installed,
         )
     if not host.up:
         return Host(name=name, address=host.address, roles=host.roles, pool=host.pool)
@@ -193,11 +202,13 @@ def _etcd_data(host: SimHost) -> str | None:
 
 def _member(world: World, host: str) -> EtcdMember:
     etcd = world.etcd
-    member = etcd.members[host]
-    at = f"https://{world.hosts[host].address}" if host in world.hosts else ""
+    member = etcd.members.get(host) or etcd.learners[host]
+    address = world.hosts[host].address if host in world.hosts else member.address
+    at = f"https://{address}" if address else ""
     listed = EtcdMember(
         name=host,
-        host=host,
+        host="" if member.address and host not in world.hosts else host,
+        learner=host in etcd.learners,
         member_id=member.member_id,
         client_url=f"{at}:2379",
         peer_urls=(f"{at}:2380",),

@@ -57,7 +57,9 @@ class SimObserver(SimPort):
         await self._end_read(remaining)
         if nodes or parts & {"api", "nodes"}:
             await self._process.hang()
-        elif "etcd" in parts and any(not world.hosts[m].up for m in world.etcd.members):
+        elif "etcd" in parts and any(
+            not h.up for n, h in world.hosts.items() if n in world.etcd.members
+        ):
             await self._process.spend(CONNECT_TIMEOUT_SECONDS)
         return fresh
 

@@ -72,6 +72,12 @@ class SimEtcdPort(SimPort):
         world.changed("move-leader", to_host)
         world.trigger("after", "move-leader", to_host)
 
+    async def remove_member(self, host: str, member_id: str) -> None:
+        world = await self._process.spend(API)
+        if not (world.etcd.alive(host) and world.etcd.has_quorum()):
+            raise Unreachable(f"etcd member {host} does not respond.")
+        world.etcd.remove(member_id)
+
     async def defragment(self, host: str, timeout: float) -> None:
         world = await self._process.spend(3.0)
         if world.etcd.leader == host and len(world.etcd.members) > 1:

@@ -30,7 +30,7 @@ from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.version import Minor
 from pawl.core.ports.lease import LeaseRecord
 from pawl.core.rules import skew
-from pawl.simulator import watchdog
+from pawl.simulator import kubeadm_join, watchdog
 from pawl.simulator.etcd import SimEtcd
 from pawl.simulator.group import SimGroup
 from pawl.simulator.health_check_balancer import HealthCheckBalancer, shutdown_seconds
@@ -411,7 +411,7 @@ class World:
         if component == "containerd":
             self._stop_containers(host)
         if component == "kube-apiserver" and unit.up:
-            self._stopped_in_service(host)
+            self.stopped_in_service(host)
             delay = shutdown_seconds(host, component)
             self.health_check_balancer.stopped(self, host.name, delay)
         unit.state, unit.since, unit.ready_at = "stopping" if delay else "down", self.now, NEVER
@@ -436,7 +436,8 @@ class World:
         if unit.state == "stopping" and unit.since == since:
             unit.state = "down"
 
-    def _stopped_in_service(self, host: SimHost) -> None:
+    def stopped_in_service(self, host: SimHost) -> None:
+        """Record a violation if an API server that is about to end still receives traffic."""
         unit = host.units["kube-apiserver"]
         if unit.ready_at == NEVER or (unit.restarts and self.now < unit.ready_at):
             return  # It fails the load balancer's health check, so it has no traffic.
@@ -490,6 +491,9 @@ class World:
         host.boot_id = f"boot-{self.now:.3f}"
         host.booted = self.now
         host.stopped = {c: record for c, record in host.stopped.items() if c in host.pods}
+        if kubeadm_join.must_join(self, host):
+            kubeadm_join.join(self, host)
+            return
         has_kubelet = not self._is_in(
             self.crashing, host, "kubelet", host.current.get("kubelet", "")
         )

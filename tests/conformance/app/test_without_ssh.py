@@ -205,6 +205,29 @@ async def test_snapshot_is_verified_locally_and_restore_prints_the_procedure(
     assert {path.name for path in saved.path.parent.iterdir()} == {saved.path.name, ".gitignore"}
 
 
+async def test_init_finds_stacked_etcd_through_the_machines_of_a_kubeadm_cluster(
+    api: Api, tmp_path: Path
+) -> None:
+    pki, path = api.crt.parent, "/api/v1/namespaces/kube-system/configmaps"
+    (pki / "admin.key").chmod(0o600)
+    etcd = (
+        *("--etcd-endpoints", f"https://localhost:{api.etcd_port}", "--etcd-ca", pki / "ca.crt"),
+        *("--etcd-cert", pki / "admin.crt", "--etcd-key", pki / "admin.key"),
+    )
+    data = {"ClusterConfiguration": f"kubernetesVersion: v{OLD}\netcd: {{local: {{}}}}\n"}
+    async with aclosing(KubeClient(api.kubeconfig, "", 30.0)) as client:
+        body = {"metadata": {"name": "kubeadm-config"}, "data": data}
+        await client.send("POST", path, body, IgnoredResponse)
+        try:
+            pawl(tmp_path, "init", "--no-ssh", "-k", api.kubeconfig, *etcd)
+        finally:
+            await client.done("DELETE", f"{path}/kubeadm-config", None)
+    async with open_session(tmp_path / "pawl.yaml") as session:
+        assert session.config.has_joining_members
+        state = await session.observe()
+    assert [(m.host, m.healthy) for m in state.members] == [("cp", True)]
+
+
 @pytest.mark.parametrize(("address", "direct"), [("127.0.0.2", True), ("127.0.0.3", False)])
 async def test_init_finds_unlabeled_api_servers_and_tests_direct_access(
     tmp_path: Path, address: str, direct: bool

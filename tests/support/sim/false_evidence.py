@@ -249,6 +249,10 @@ class _Etcd(_Port, SimEtcdPort):
         await self._connect("etcd", leader_host)
         await super().move_leader(leader_host, to_host, timeout)
 
+    async def remove_member(self, host: str, member_id: str) -> None:
+        await self._connect("etcd", host)
+        await super().remove_member(host, member_id)
+
     async def snapshot(self, host: str, directory: Path, cluster: str) -> Snapshot:
         await self._connect("etcd", host)
         return await super().snapshot(host, directory, cluster)

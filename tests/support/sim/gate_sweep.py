@@ -41,7 +41,7 @@ from support.sim.aws import AwsCluster
 from support.sim.clusters import FAST_POLICY
 from support.sim.group_processes import DELAYS, ProcessCluster
 from support.sim.group_runs import complete, target_for
-from support.sim.groups import grouped
+from support.sim.groups import grouped, stacked_group
 from support.sim.harness import RUN, Crash, build_plan, pause, run_plan
 from support.sim.rollback import planned_rollback
 
@@ -84,6 +84,7 @@ SCENARIOS = {
     "apply-crds": (_with_new_crd, Target(kubernetes=ADD_ONS_ONLY.kubernetes)),
     "replace-proxies": (_with_proxy_batches, Target(kubernetes="1.36.1")),
     "stop-member": (_with_lost_disk, target_for("etcd")),
+    "remove-member": (partial(stacked_group, workloads=False), Target(etcd="3.6.14")),
     "certificates": (_with_expiring_certificate, Target(renew_certificates=True)),
     "rollback-systemd": (errors.SCENARIOS["systemd"][0], errors.MINOR),
     "rollback-kubeadm": (
@@ -115,6 +116,7 @@ CHANGES = {
     "restart": ("restart",),
     "publish": ("publish",),
     "retire-machine": ("remove-machine", "stop-machine"),
+    "remove-member": ("remove-member",),
     "delete-node": ("delete-node",),
     "remove-from-balancer": ("remove-from-balancer",),
     "run-hook": ("run-hook",),
@@ -162,7 +164,8 @@ def faults(world: World, effect: Effect, node: str) -> Iterator[Fault]:
     name, (host, _, component) = effect.name, effect.target.partition("/")
     units = set(world.hosts[host].units) if host in world.hosts else set()
     lost = {"stop": {component}, "defragment": {"etcd"}, "drain-balancer": {"kube-apiserver"}}
-    down = units if name == "retire-machine" else lost.get(name, set())
+    is_final = name in ("retire-machine", "remove-member")
+    down = units if is_final else lost.get(name, set())
     sources, hazards = [], ["takeover"]
     if "etcd" in down:
         sources.append("etcd member list")
@@ -175,17 +178,17 @@ def faults(world: World, effect: Effect, node: str) -> Iterator[Fault]:
         or host.startswith("after_drain ")
         or not down.isdisjoint({"kubelet", "containerd"})
     )
-    if node and (name == "retire-machine" or (is_restarted and "kube-apiserver" not in units)):
+    if node and (is_final or (is_restarted and "kube-apiserver" not in units)):
         # pawl does not drain the only node of a cluster.
         sources += ["nodes", "pods"] if len(world.nodes) > 1 else ["nodes"]
         hazards.append("uncordon")
-    if node and name == "retire-machine":
+    if node and is_final:
         sources.append("volumes")
         hazards.append("volume")
     if name in ("evict", "restart"):
         sources.append("pods")
         hazards.append("opt-out")
-    sources += ["machines"] * (name in ("publish", "retire-machine"))
+    sources += ["machines"] * (name == "publish" or is_final)
     sources += ["nodes"] * (name == "delete-node")
     sources += ["kube-proxy pods"] * (name == "replace-proxies")
     sources += ["machines"] * (name in ("stop-member", "remove-from-balancer", "leave-balancer"))

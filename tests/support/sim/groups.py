@@ -6,6 +6,7 @@ from typing import Any
 
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.groups import GroupRole
+from pawl.core.model.facts.machines import has_stacked_etcd
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig, TimeoutConfig
 from pawl.simulator.cluster import SimCluster
@@ -53,6 +54,14 @@ def edit_template(group: SimGroup) -> None:
     group.published.clear()
 
 
+def stacked_group(*, size: int = 3, surge: bool = True, **options: Any) -> SimCluster:
+    """Return a kubeadm cluster whose control plane and stacked etcd are in one group."""
+    shape = {"policy": POLICY, "workers": 0, "etcd": size, "control_planes": size, **options}
+    cluster = SimCluster(kubeadm=True, **shape)
+    cluster.add_group("control-plane", surge=surge)
+    return cluster
+
+
 def assert_settled(cluster: SimCluster, size: int = 3) -> None:
     """Assert that the cluster serves, has no extra machine, and has none of pawl's changes."""
     state = cluster.state()
@@ -63,6 +72,9 @@ def assert_settled(cluster: SimCluster, size: int = 3) -> None:
         assert "suspended" not in group.settings.values()
     assert {b.host for b in state.balancer} == {a.host for a in state.api_servers}
     assert all(state.is_serving(a.host) for a in state.api_servers)
+    if has_stacked_etcd(state):
+        assert sorted(m.host for m in state.voters) == [a.host for a in state.api_servers]
+        assert len(state.members) == size
     for node in state.nodes:
         assert node.ready
         assert state.host(node.host)

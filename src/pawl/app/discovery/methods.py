@@ -22,11 +22,14 @@ class UpgradeMethods(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         manager: The name and the upgrade command of another tool that manages the cluster.
         has_stacked_etcd: Whether etcd runs on the control plane machines, or None if unknown.
+        uses_kubeadm: Whether kubeadm manages the control plane, so that a new machine adds its own
+            etcd member.
         host_errors: The reasons why the installed components cannot be upgraded in place.
     """
 
     manager: tuple[str, str] | None = None
     has_stacked_etcd: bool | None = None
+    uses_kubeadm: bool = False
     host_errors: tuple[str, ...] = ()
 
     @property
@@ -40,6 +43,8 @@ class UpgradeMethods(msgspec.Struct, frozen=True, kw_only=True):
     def replacement_blocker(self) -> str | None:
         # kOps attaches the member's volumes to the new machine (docs/how-to/kops.md).
         if not self.has_stacked_etcd or (self.manager and self.manager[0] == "kOps"):
+            return None
+        if self.uses_kubeadm and not self.manager:
             return None
         return "etcd runs on the control plane machines, so replacing them would remove its members"
 

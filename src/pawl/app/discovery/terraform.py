@@ -68,7 +68,7 @@ async def with_terraform_groups(
     if "load_balancer" not in config:
         config |= finder.balancer_section(config.get("api", {}).get("port", 6443))
     notes = [*draft.notes, *map(single_line, finder.notes)]
-    if has_access and all(group["role"] != "etcd" for group in groups):
+    if has_access and not methods.uses_kubeadm and all(group["role"] != "etcd" for group in groups):
         alternative = (
             "plan upgrades with `--etcd keep`"
             if methods.in_place_blockers

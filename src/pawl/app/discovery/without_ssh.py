@@ -19,16 +19,18 @@ from pawl.core.adapters.etcd.endpoints import resolve_name
 from pawl.core.adapters.kube.apiserver import advertised_api_servers, api_server_url
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.mirror_pods import static_pods_on
+from pawl.core.adapters.kube.port import ApiKube
 from pawl.core.adapters.kube.survey import surveyed_node
 from pawl.core.adapters.observer.without_ssh import hosts_from_nodes
 from pawl.core.kubeconfig.context import current_context
 from pawl.core.model.endpoints import LOOPBACK, host_and_port, with_port
 from pawl.core.model.errors import ConfigError, PawlError, Unreachable
+from pawl.core.model.facts.cluster import KubeadmState
 from pawl.core.model.facts.flags import value_of
 from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.kube.api_objects import NodePart
 from pawl.core.model.kube.kinds import PATHS
-from pawl.core.model.settings.access import EtcdConfig
+from pawl.core.model.settings.access import ETCD_PORT, EtcdConfig
 from pawl.core.model.settings.config import sanitize_cluster_name
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.text import single_line
@@ -48,7 +50,7 @@ class ApiDraft(msgspec.Struct, frozen=True, kw_only=True):
     notes: Sequence[str]
     nodes: Sequence[Member] = ()
     etcd_addresses: frozenset[str] = frozenset()
-    """The IP addresses of etcd's members, as far as they are known."""
+    """The known IP addresses of etcd's members, unless they are kubeadm's stacked etcd."""
     methods: UpgradeMethods = UpgradeMethods()
 
     @property
@@ -81,6 +83,9 @@ async def discover_without_ssh(kubeconfig: Path, cluster: str, etcd: EtcdConfig 
         ports = dict(await advertised_api_servers(client))
         hosts = hosts_from_nodes(nodes, ports)
         servers = [h for h in hosts if "control-plane" in h.roles]
+        kubeadm = KubeadmState(exists=False)
+        with suppress(PawlError):  # Other installers need not let the user read this ConfigMap.
+            kubeadm = await ApiKube(client).kubeadm_state()
         try:
             endpoints = (etcd.endpoints if etcd else ()) or await _etcd_servers(client, servers)
         except PawlError:
@@ -129,13 +134,25 @@ async def discover_without_ssh(kubeconfig: Path, cluster: str, etcd: EtcdConfig 
         etcd_addresses.update(await resolve_name(host_and_port(url)[0]))
     is_stacked = any(m.addresses & etcd_addresses for m in members if m.role == "control-plane")
     is_stacked |= any(n.control_plane and ETCD_ROLE in (n.metadata.labels or {}) for n in nodes)
+    has_joining_members = kubeadm.exists and not kubeadm.external_etcd and is_stacked
+    if kubeadm.exists and not manager:
+        config["layout"] = {"kind": "kubeadm"}
+    if has_joining_members and not manager:
+        etcd_addresses.clear()  # The control plane's groups contain the members.
+        if etcd:  # The members' URLs change with their machines.
+            port = host_and_port(config["etcd"]["endpoints"][0])[1]
+            config["etcd"] = {} if port == ETCD_PORT else {"client_port": port}
+        else:
+            notes.append("pawl needs access to stacked etcd to replace control plane machines")
     return ApiDraft(
         config=config,
         hosts=hosts,
         notes=[single_line(note) for note in (*notes, *aws.notes)],
         nodes=members,
         etcd_addresses=frozenset(etcd_addresses),
-        methods=UpgradeMethods(manager=manager, has_stacked_etcd=is_stacked or None),
+        methods=UpgradeMethods(
+            manager=manager, has_stacked_etcd=is_stacked or None, uses_kubeadm=has_joining_members
+        ),
     )
 
 

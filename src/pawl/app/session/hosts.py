@@ -92,7 +92,8 @@ class HostSession(LocalSession):
 
         config = self.config
         grouped = any(group.role == "etcd" for group in config.groups)
-        endpoints = EtcdEndpoints(config.etcd.endpoints if config.etcd else (), grouped=grouped)
+        urls = config.etcd.endpoints if config.etcd else ()
+        endpoints = EtcdEndpoints(urls, grouped=grouped, stacked=config.has_joining_members)
         return Inventory(config.hosts, self.groups, endpoints)
 
     @cached_property

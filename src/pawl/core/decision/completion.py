@@ -16,6 +16,7 @@ from pawl.core.model.actions import (
     ConvergeEtcd,
     Finalization,
     MigrateKubeletConfig,
+    SetEtcdTag,
     SyncKubeadmConfig,
     UpdateInventory,
 )
@@ -32,6 +33,7 @@ SNAPSHOT_MAX_AGE_SECONDS = 600.0
 """The maximum age in seconds of the etcd snapshot that is taken before a point of no return. If a
 run resumes with an older snapshot and no later step has started, it repeats the point of no
 return."""
+_INSTALLER_ACTIONS = (SyncKubeadmConfig, MigrateKubeletConfig, SetEtcdTag, UpdateInventory)
 
 
 class Completion:
@@ -148,7 +150,7 @@ class Completion:
         guarded, queue = [], list(self._dependents[step_id])
         while queue:
             step = self._plan.steps[self._positions[queue.pop()]]
-            if isinstance(step.action, SyncKubeadmConfig | MigrateKubeletConfig | UpdateInventory):
+            if isinstance(step.action, _INSTALLER_ACTIONS):
                 queue += self._dependents[step.id]
             else:
                 guarded.append(step.id)

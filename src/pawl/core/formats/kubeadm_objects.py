@@ -15,6 +15,11 @@ from pawl.core.model.changes import AnnouncedChange, ObjectUpdate, UnannouncedCh
 from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS
 from pawl.core.model.facts.images import FROZEN_REGISTRY, REGISTRY, registry_of, split_tag
 from pawl.core.model.findings import Code, Finding, finding
+from pawl.core.model.version import Minor
+from pawl.core.model.version_table import (
+    KUBEADM_CLUSTER_ADMINS_MIGRATION,
+    KUBEADM_KUBELET_CLIENT_BINDING_SINCE,
+)
 
 Objects = Mapping[str, Json | None]
 """Objects by their subject (see `AnnouncedChange`). None is an object that does not exist."""
@@ -27,6 +32,39 @@ MIN_READY_SECONDS = 10
 """The minReadySeconds that pawl sets for kube-proxy's rolling update. kube-proxy has no readiness
 probe. Without this delay, the next pod would be replaced before a load balancer that checks port
 10256 has found the previous node healthy again."""
+
+
+def _binding(name: str, role: str, kind: str, subject: str) -> Json:
+    rbac = "rbac.authorization.k8s.io"
+    return {
+        "apiVersion": f"{rbac}/v1",
+        "kind": "ClusterRoleBinding",
+        "metadata": {"name": name},
+        "roleRef": {"apiGroup": rbac, "kind": "ClusterRole", "name": role},
+        "subjects": [{"apiGroup": rbac, "kind": kind, "name": subject}],
+    }
+
+
+CLUSTER_ADMINS = _binding(
+    "kubeadm:cluster-admins", "cluster-admin", "Group", "kubeadm:cluster-admins"
+)
+KUBELET_CLIENT = _binding(
+    "kubeadm:apiserver-kubelet-client",
+    "system:kubelet-api-admin",
+    "User",
+    "kube-apiserver-kubelet-client",
+)
+
+
+def join_bindings(minor: Minor) -> dict[str, Json]:
+    """Return the ClusterRoleBindings that the certificates of a joining control plane node need,
+    by subject. `kubeadm join` does not create them, and `kubectl logs` fails without them."""
+    needed = []
+    if minor == KUBEADM_CLUSTER_ADMINS_MIGRATION:
+        needed.append(CLUSTER_ADMINS)
+    if minor >= KUBEADM_KUBELET_CLIENT_BINDING_SINCE:
+        needed.append(KUBELET_CLIENT)
+    return {f"ClusterRoleBinding/{each['metadata']['name']}": each for each in needed}
 
 
 def closest(outputs: Sequence[Objects], live: Objects) -> Objects:
@@ -58,10 +96,15 @@ def upgraded(subject: str, base: Json | None, live: Json, new: Json) -> tuple[Js
         was["image"] = running["image"]
         was["name"] = will_be["name"] = running["name"]
     merged, conflicts = merge(old, live, new)
-    if subject == KUBE_PROXY:
-        seconds = max(MIN_READY_SECONDS, merged["spec"].get("minReadySeconds", 0))
-        merged = merged | {"spec": merged["spec"] | {"minReadySeconds": seconds}}
-    return merged, conflicts
+    return with_rollout_delay(subject, merged), conflicts
+
+
+def with_rollout_delay(subject: str, content: Json) -> Json:
+    """Return kube-proxy with at least `MIN_READY_SECONDS`, and any other object unchanged."""
+    if subject != KUBE_PROXY:
+        return content
+    seconds = max(MIN_READY_SECONDS, content["spec"].get("minReadySeconds", 0))
+    return content | {"spec": content["spec"] | {"minReadySeconds": seconds}}
 
 
 def _upgraded_image(base: str, live: str, new: str) -> str:

@@ -77,6 +77,7 @@ DESCRIPTIONS = {
     "recover": "recovering {component} on {host}",
     "remove-from-balancer": "removing {} from the API load balancer",
     "remove-master-taint": "removing the obsolete master taint from {}",
+    "remove-member": "removing the etcd member of {}",
     "remove-staged": "deleting the files of {component} {details} on {host}",
     "renew-certificates": "renewing the certificates on {}",
     "replace-proxies": "replacing the kube-proxy pods on {}",

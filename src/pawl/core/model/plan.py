@@ -235,6 +235,9 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
     members: dict[str, str] = {}
     """The etcd member IDs by host. They must not change during the upgrade, unless a member is
     rebuilt."""
+    etcd_cluster: str | msgspec.UnsetType = msgspec.UNSET
+    """etcd's cluster ID, if the members are stacked in machine groups. Each replacement then
+    changes one of the `members`."""
     disks: dict[str, str] = {}
     """The identity of each host's etcd data disk (`Host.etcd_data`). A recreated machine must have
     the same data disk."""

@@ -87,6 +87,11 @@ KUBEADM_V1BETA4_SINCE = Minor(1, 31)
 KUBEADM_LOCAL_KUBELET_SINCE = Minor(1, 33)
 """The first kubeadm version that points a control plane node's kubelet at the local API server by
 default (ControlPlaneKubeletLocalMode, kubeadm/phases/upgrade/postupgrade.go)."""
+KUBEADM_KUBELET_CLIENT_BINDING_SINCE = Minor(1, 33)
+"""The first minor version whose later patch releases issue the API server's kubelet client
+certificate without a group, so that it needs its own binding (kubernetes/kubernetes#138957)."""
+KUBEADM_LEARNER_SINCE = Minor(1, 29)
+"""The first kubeadm version that adds an etcd member as a learner by default (EtcdLearnerMode)."""
 KUBEADM_INSTANCE_CONFIG_SINCE = Minor(1, 34)
 """The first kubeadm version that moves the CRI socket from kubeadm-flags.env and a Node annotation
 to instance-config.yaml (KEP-4656). Older versions fail without the annotation."""

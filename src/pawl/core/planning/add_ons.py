@@ -68,7 +68,7 @@ def kept_add_ons(state: ClusterState, config: Config, target: Version) -> dict[s
             reasons[workload] = "is managed by another tool"
         elif state.kubeadm and name in state.kubeadm.disabled_add_ons:
             reasons[workload] = "is disabled in kubeadm-config"
-        elif not kubeadm_host(state):
+        elif not (kubeadm_host(state) or any(g.role == "control-plane" for g in state.groups)):
             reasons[workload] = "needs kubeadm, and pawl has no SSH access to the control plane"
         elif name == "coredns" and (why := coredns.migration_obstacle(state, target.minor_line)):
             reasons[workload] = why
@@ -88,7 +88,8 @@ def plan_kubeadm_add_ons(draft: Draft, target: Version) -> None:
     actions = [step.action for step in draft.steps]
     # Any kubeadm release can ship a newer CoreDNS than pawl's table lists for its minor version.
     is_new_release = any(
-        isinstance(a, SyncKubeadmConfig) and a.host and a.target == str(target) for a in actions
+        isinstance(a, SyncKubeadmConfig) and a.is_upgrade and a.target == str(target)
+        for a in actions
     )
     if not any(
         is_new_release

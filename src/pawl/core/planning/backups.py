@@ -18,6 +18,9 @@ from pawl.core.model.plan import Phase
 from pawl.core.model.version import Version
 from pawl.core.planning.draft import FINALIZE_APPROVAL, Draft
 
+LAST_MEMBER = "etcd-last-member"
+"""The approval after which etcd's cluster version rises."""
+
 
 def back_up(
     draft: Draft,

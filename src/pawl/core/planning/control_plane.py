@@ -31,7 +31,7 @@ from pawl.core.model.facts.effective_version import effective_api_server_minor
 from pawl.core.model.findings import Code
 from pawl.core.model.settings.layout import CLOUD_CONTROLLER
 from pawl.core.model.version import Minor, Version
-from pawl.core.planning import groups
+from pawl.core.planning import groups, joining, stacked_etcd
 from pawl.core.planning.api_server_stops import API_SERVER, disruption, in_upgrade_order
 from pawl.core.planning.backups import back_up, finalize_control_plane
 from pawl.core.planning.control_plane_nodes import (
@@ -75,6 +75,9 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
             f"{target}`, which checks that first.",
             Code.NO_DOWNGRADE,
         )
+        return
+    if joining.is_stacked(draft):
+        stacked_etcd.plan_hop(draft, target)
         return
     if any(g.role == "control-plane" for g in draft.state.groups):
         groups.plan_control_plane_groups(draft, target)

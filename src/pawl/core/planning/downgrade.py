@@ -7,7 +7,7 @@ observed state with the target, so it does not matter which tool upgraded the cl
 
 from __future__ import annotations
 
-from pawl.core.model.actions import CheckRollbackReadiness, MaintainNode, UntaintNodes
+from pawl.core.model.actions import BackupEtcd, CheckRollbackReadiness, MaintainNode, UntaintNodes
 from pawl.core.model.actions.maintenance import Maintenance
 from pawl.core.model.facts import machines, markers
 from pawl.core.model.facts.cluster import ClusterState, Node
@@ -16,7 +16,16 @@ from pawl.core.model.findings import Code
 from pawl.core.model.plan import Target
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Minor, Version
-from pawl.core.planning import add_ons, control_plane_rollback, etcd, groups, maintenance, nodes
+from pawl.core.planning import (
+    add_ons,
+    control_plane_rollback,
+    etcd,
+    groups,
+    joining,
+    maintenance,
+    nodes,
+    stacked_etcd,
+)
 from pawl.core.planning.backups import back_up
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.early_emulation import plan_early_emulation
@@ -32,6 +41,8 @@ from pawl.core.rules.versions import version_of
 
 def plan_downgrade(draft: Draft) -> None:
     """Add a step for each selected component that does not have the rollback's target version."""
+    if joining.is_stacked(draft) and stacked_etcd.refuses_downgrade(draft):
+        return
     if draft.target.kubernetes and draft.target.emulate:
         plan_early_emulation(draft, Version.parse(draft.target.kubernetes))
     elif draft.target.kubernetes:
@@ -40,7 +51,9 @@ def plan_downgrade(draft: Draft) -> None:
         _uncordon_other_nodes(draft, [])
         add_ons.roll_back_configured_add_ons(draft, "after")
         roll_back_containerd(draft)
-    if draft.target.etcd:
+    if joining.is_stacked(draft):
+        stacked_etcd.plan_remaining(draft)
+    elif draft.target.etcd:
         _etcd(draft, Version.parse(draft.target.etcd))
     add_ons.roll_back_configured_add_ons(draft, "before")
 
@@ -86,6 +99,13 @@ def _kubernetes(draft: Draft, release: Version) -> None:
         why = "Takes another snapshot, because the rollback of the nodes can take hours."
         back_up(draft, f"{base}/backup-after-nodes", why)
     if any(group.role == "control-plane" for group in state.groups):
+        has_snapshot = any(isinstance(step.action, BackupEtcd) for step in draft.steps)
+        if (
+            joining.is_stacked(draft)
+            and groups.has_old_machines(draft, release)
+            and not has_snapshot
+        ):
+            back_up(draft, f"{base}/backup", "Takes an etcd snapshot before any member changes.")
         if _publish_previous(draft, "control-plane", release):
             groups.plan_control_plane_groups(draft, release, soaks=is_finalized)
         return

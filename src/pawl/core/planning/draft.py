@@ -114,6 +114,11 @@ class Draft:
     last_member: str = ""
     """If `etcd_with_kubelets` is a new minor version, the only host whose member is upgraded with
     its kubelet. The other members are upgraded with their API servers, before the soak."""
+    joining_etcd: Version | None = None
+    """The release of stacked etcd on the next new control plane machines, if an upgrade has chosen
+    one (see `pawl.core.planning.stacked_etcd`)."""
+    is_etcd_rollout: bool = False
+    """Whether those machines are replaced only for that release."""
     minimum_etcd: Version | None = None
     """The oldest etcd release that the target Kubernetes version supports, if known."""
     before_soak: tuple[str, ...] | None = None

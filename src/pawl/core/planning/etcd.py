@@ -44,7 +44,7 @@ from pawl.core.planning.api_server_stops import (
     QUORUM_LOST,
     with_api_server_impact,
 )
-from pawl.core.planning.backups import add_finalization, back_up, prepare_finalization
+from pawl.core.planning.backups import LAST_MEMBER, add_finalization, back_up, prepare_finalization
 from pawl.core.planning.control_plane_nodes import combined_restart_node
 from pawl.core.planning.control_plane_steps import REDUCED_TOLERANCE_RISK, member_change
 from pawl.core.planning.draft import FINALIZE_APPROVAL, STAGE_DESCRIPTION, Draft
@@ -54,7 +54,6 @@ from pawl.core.rules.versions import version_of
 ABORTS_REQUESTS_ON_STOP = Minor(3, 4)
 """The etcd minor version that fails in-flight requests on SIGTERM (observed with 3.4.16 and
 TLS)."""
-LAST_MEMBER = "etcd-last-member"
 
 
 def cluster_minor(state: ClusterState) -> Minor | None:

@@ -4,15 +4,20 @@ replace the other machines, and verify the group.
 A group can launch a machine at any time. The snapshot and the approval therefore precede the
 control plane's template, and a worker template follows the last API server. `planning.etcd` orders
 the replacement of etcd members, which follows the same rules as their upgrade in place.
+
+kubeadm configures a joining control plane machine from kubeadm-config, so that ConfigMap changes
+just before the template. `planning.stacked_etcd` chooses the etcd release of such machines.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from pawl.core.model.actions import PublishTemplate, ReplaceMachine, VerifyGroup
+from pawl.core.model.actions.groups import MemberChange
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
@@ -21,12 +26,12 @@ from pawl.core.model.findings import Code
 from pawl.core.model.plan import Phase
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.version import Version
-from pawl.core.planning import maintenance
+from pawl.core.planning import joining, maintenance
 from pawl.core.planning.api_server_stops import HTTP1_IMPACT
 from pawl.core.planning.backups import back_up, finalize_control_plane
 from pawl.core.planning.draft import DRAIN_IMPACT, ROLLBACK_CAVEAT, Draft
 from pawl.core.planning.rollout import roll_out, rollout_order
-from pawl.core.rules import zone_balance
+from pawl.core.rules import membership, zone_balance
 from pawl.core.rules.rollback_limits import api_server_versions
 
 
@@ -37,27 +42,38 @@ def plan_control_plane_groups(draft: Draft, target: Version, *, soaks: bool = Tr
     old = [(g, host) for g in groups for host in _old_hosts(draft, g, target)]
     # A machine that is down goes first. Leaders go last, so that leadership moves only once.
     leaders = {c.host for c in draft.state.controllers if c.leader}
-    old.sort(key=lambda it: (draft.state.is_serving(it[1]), it[1] in leaders, it[1]))
-    is_upgrade = bool(old) and not draft.is_rollback
+    holding_back = joining.holding_back(draft)
+
+    def order(host: str) -> tuple[bool, bool, bool, str]:
+        return draft.state.is_serving(host), host in holding_back, host in leaders, host
+
+    old.sort(key=lambda it: order(it[1]))
+    last_member = [host for _, host in old if host in holding_back][-1:]
+    is_upgrade, base = bool(old) and not draft.is_rollback, _hop_prefix(draft, target)
     if is_upgrade:
-        _guard_control_plane(draft, target, [v for g in groups for v in _versions(draft, g)])
+        versions = [v for g in groups for v in _versions(draft, g)]
+        _guard_control_plane(draft, base, target, versions)
     needs_soak = len(old) >= len(draft.state.api_servers) - 1 and soaks
     for index, (group, host) in enumerate(old):
         publish(draft, group, target)
+        if host in last_member:
+            joining.approve_last_member(draft, host)
         by_zone = zone_balance.has_zones(group) and draft.state.is_serving(host)
         _replace(draft, group, host, target, by_zone=by_zone)
         if index == 0 and len(old) > 1 and needs_soak:
             why = "Monitors the canary before the other control plane machines are replaced."
-            draft.soak(f"control-plane/{target}/soak", "control-plane", why)
+            draft.soak(f"{base}/soak", "control-plane", why)
     for group in groups:
         _verify(draft, group, target)
-    if is_upgrade:
+    if is_upgrade and not draft.is_etcd_rollout:
         draft.soak_finalized(target)
 
 
-def _guard_control_plane(draft: Draft, target: Version, running: Sequence[Version]) -> None:
+def _guard_control_plane(
+    draft: Draft, base: str, target: Version, running: Sequence[Version]
+) -> None:
     """Add the snapshot and, for a new minor version, the approval."""
-    base, new = f"control-plane/{target}", target.minor_line
+    new = target.minor_line
     back_up(draft, f"{base}/backup", "Takes an etcd snapshot before the template changes.")
     if min(running, default=target).minor_line < new:
         consequence = (
@@ -65,6 +81,13 @@ def _guard_control_plane(draft: Draft, target: Version, running: Sequence[Versio
             + ROLLBACK_CAVEAT
         )
         finalize_control_plane(draft, [target], consequence)
+
+
+def has_old_machines(draft: Draft, target: Version) -> bool:
+    """Return whether a control plane machine must be replaced to reach `target`."""
+    return any(
+        _old_hosts(draft, g, target) for g in draft.state.groups if g.role == "control-plane"
+    )
 
 
 def plan_worker_group(draft: Draft, group: Group, target: Version) -> None:
@@ -83,11 +106,11 @@ def plan_worker_group(draft: Draft, group: Group, target: Version) -> None:
         _replace(draft, group, nodes[0].host, target, by_zone=nodes[0].host in last)
     if nodes[1:] and current <= 1 and not draft.is_rollback:
         why = f"Monitors the canary of group {group.name} before other nodes are replaced."
-        draft.soak(f"{_prefix(group, target)}/soak", "node", why)
+        draft.soak(f"{_prefix(draft, group, target)}/soak", "node", why)
     if all(m.id for m in group.machines):
         roll_out(
             draft,
-            _prefix(group, target),
+            _prefix(draft, group, target),
             [n for n in nodes[1:] if n.host not in last],
             lambda node: _replace(draft, group, node.host, target),
             "max_surge" if group.surges else "max_unavailable",
@@ -132,7 +155,10 @@ def publish(draft: Draft, group: Group, target: Version, source: str = "") -> No
     config = next((g for g in draft.config.groups if g.name == group.name), unknown)
     command, sets_version = config.publish_command, config.publisher or config.version_variable
     final = draft.target.etcd if group.role == "etcd" else draft.target.kubernetes
-    is_intermediate = target != Version.parse(final)
+    is_intermediate = bool(final) and target != Version.parse(final)
+    if group.role == "control-plane":
+        is_intermediate = is_intermediate and not draft.is_etcd_rollout
+        joining.prepare(draft, _hop_prefix(draft, target), target)
     if is_intermediate and not sets_version and (command or any(m.outdated for m in group.active)):
         draft.refuse(
             f"Group {group.name} must run {target} before {final}, but pawl cannot set the "
@@ -147,19 +173,25 @@ def publish(draft: Draft, group: Group, target: Version, source: str = "") -> No
         source=source or str(min(others, default=target)),
         target=str(target),
         command=command,
+        etcd=_member_change(draft, group),
     )
     draft.published[group.name, target] = action
     draft.add(
-        f"{_prefix(group, target)}/publish",
+        f"{_prefix(draft, group, target)}/publish",
         action,
         phase=_phase(group),
-        why=_describe_publish(config, group, str(target)),
+        why=_describe_publish(config, group, action),
         risk="Every machine that the group launches from now on uses this template.",
         keep=True,
     )
 
 
-def _describe_publish(config: GroupConfig, group: Group, version: str) -> str:
+def _member_change(draft: Draft, group: Group, host: str = "") -> MemberChange | UnsetType:
+    return joining.member_change(draft, host) if group.role == "control-plane" else UNSET
+
+
+def _describe_publish(config: GroupConfig, group: Group, action: PublishTemplate) -> str:
+    version = action.target
     if config.publisher:
         return config.publisher.describe(version)
     values = config.variables_for(version).items()
@@ -169,7 +201,7 @@ def _describe_publish(config: GroupConfig, group: Group, version: str) -> str:
         sentences.append(f"Checks and applies the template and the boot files of {resource}.")
     if sentences:
         return " ".join(sentences)
-    if all(m.outdated for m in group.active):
+    if all(m.outdated for m in group.active) or (action.etcd and not action.changes_version):
         return f"Uses the current template of group {group.name}, which must contain {version}."
     return f"Pauses until you have updated the template of group {group.name} to {version}."
 
@@ -197,7 +229,8 @@ def replacement(draft: Draft, group: Group, host: str, target: Version) -> Repla
         host=host,
         node=node.name if node else "",
         keep=0 if machine_id else len({*_old_hosts(draft, group, target)} - {host}),
-        surge=group.surges,
+        etcd=_member_change(draft, group, host),
+        surge=group.surges and not membership.blocks_join(state, host),
         canary=isinstance(previous, PublishTemplate),
         maintenance=maintenance.for_retirement(draft, node) if node else NO_MAINTENANCE,
     )
@@ -217,20 +250,23 @@ def _replace(
     old = "this machine" if action.machine else "an old machine"
     if group.role == "worker":
         impact = DRAIN_IMPACT
-    elif group.surges or len(draft.state.api_servers) > 1:
+    elif action.surge or len(draft.state.api_servers) > 1:
         impact = "clients of this API server reconnect; control loops can pause for 20 s"
         impact += f"; {HTTP1_IMPACT}"
     else:
         impact = "the API is down until the new machine is ready"
+    delete = f"drains and deletes {old}"
+    if action.etcd:
+        delete = f"drains {old}, removes its etcd member and deletes it"
     draft.add(
-        f"{_prefix(group, target)}/replace/{host}",
+        f"{_prefix(draft, group, target)}/replace/{host}",
         action,
         phase=_phase(group),
-        why=f"Adds and verifies a new machine, then drains and deletes {old}."
-        if group.surges
-        else f"Drains and deletes {old}, then verifies its replacement.",
+        why=f"Adds and verifies a new machine, then {delete}."
+        if action.surge
+        else f"{delete.capitalize()}, then verifies its replacement.",
         risk="The provider must have capacity for an additional machine."
-        if group.surges
+        if action.surge
         else "The group has one machine fewer until the replacement is ready.",
         disruption=impact,
         keep=True,
@@ -240,9 +276,13 @@ def _replace(
 def _verify(draft: Draft, group: Group, target: Version) -> None:
     if published := draft.published.get((group.name, target)):
         draft.add(
-            f"{_prefix(group, target)}/verify",
+            f"{_prefix(draft, group, target)}/verify",
             VerifyGroup(
-                group=group.name, role=group.role, source=published.source, target=str(target)
+                group=group.name,
+                role=group.role,
+                source=published.source,
+                target=str(target),
+                etcd=published.etcd,
             ),
             phase=_phase(group),
             why="Replaces any old machine that was launched after planning, checks the group, and "
@@ -259,6 +299,8 @@ def _old_hosts(draft: Draft, group: Group, target: Version) -> list[str]:
     def is_old(machine: Machine) -> bool:
         version = machines.running_version(state, group.role, machine.name)
         if machine.id in failed or _is_unfinished(state, group, machine):
+            return True
+        if group.role == "control-plane" and joining.has_other_etcd(draft, machine.name):
             return True
         if not version:
             return False
@@ -292,5 +334,15 @@ def _phase(group: Group) -> Phase:
     return "nodes" if group.role == "worker" else group.role
 
 
-def _prefix(group: Group, target: Version) -> str:
+def _hop_prefix(draft: Draft, target: Version) -> str:
+    """Return the start of the control plane's step IDs. A plan can replace its machines several
+    times for one Kubernetes release, but only once for each release of stacked etcd."""
+    if draft.is_etcd_rollout:
+        return f"etcd/{draft.joining_etcd}"
+    return f"control-plane/{target}"
+
+
+def _prefix(draft: Draft, group: Group, target: Version) -> str:
+    if group.role == "control-plane":
+        return f"{_hop_prefix(draft, target)}/{group.name}"
     return f"{_phase(group)}/{target}/{group.name}"

@@ -41,7 +41,7 @@ def prepend_image_staging(draft: Draft, state: ClusterState) -> None:
     kubeadm_hosts: dict[str, str] = {}
     needed: dict[str, dict[str, tuple[str, ...]]] = {}
     for action in (step.action for step in draft.steps):
-        if isinstance(action, UpgradeAddOns):
+        if isinstance(action, UpgradeAddOns) and action.host:
             kubeadm_hosts.setdefault(action.target, action.host)
             names = {str(KUBEADM_ADD_ONS[w]): tuple(h.name for h in pullers) for w in action.old}
             needed.setdefault(action.target, {}).update(names)
@@ -114,6 +114,8 @@ def plan_kubeadm_config(
     why = f"Sets the version in the kubeadm-config ConfigMap to {release}."
     if host:
         why += f" kubeadm runs on {host} and also updates its other ConfigMaps and RBAC rules."
+    elif is_upgrade:
+        why += " Also updates kubeadm's other ConfigMaps and RBAC rules, which new machines need."
     action = SyncKubeadmConfig(source=source, target=str(release), host=host)
     draft.add(f"{phase}/{release}/kubeadm-config", action, phase=phase, why=why)
     if is_new_minor:

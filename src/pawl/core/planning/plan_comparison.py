@@ -72,6 +72,7 @@ def _comparable(plan: Plan) -> Plan:
         versions=plan.source.versions,
         uid=plan.source.uid,
         members=plan.source.members,
+        etcd_cluster=plan.source.etcd_cluster,
         disks=plan.source.disks,
     )
     return replace(

@@ -30,6 +30,8 @@ def installed_releases(plan: Plan) -> set[tuple[str, str]]:
         found |= {(i.component, i.version) for i in action.installs(empty_state)}
         if isinstance(action, ReplaceMachine):
             found |= {(name, action.target) for name in _ROLE_COMPONENTS.get(action.role, ())}
+            if action.etcd and action.etcd.source != action.etcd.target:
+                found.add(("etcd", action.etcd.target))
     return found
 
 

@@ -50,7 +50,7 @@ from pawl.core.model.actions.checkpoints import Gate
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import Refused
-from pawl.core.model.facts import edits
+from pawl.core.model.facts import edits, machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.effective_version import (
     effective_api_server_minor,
@@ -68,10 +68,12 @@ from pawl.core.planning import (
     add_ons,
     host_files,
     installer,
+    joining,
     kubeadm,
     maintenance,
     repair,
     restarts,
+    stacked_etcd,
 )
 from pawl.core.planning.as_planned import as_planned, leaders, with_lost_workers
 from pawl.core.planning.control_plane import plan_control_plane
@@ -499,8 +501,11 @@ def _upgrade(draft: Draft) -> None:
     if not interrupted.out_of_service(draft.state, draft.target):  # else, end the outage first
         maintenance.stage_containerd(draft)
     add_ons.plan_configured_add_ons(draft, "before")
-    if draft.includes("etcd"):
-        plan_etcd(draft)
+    if not joining.is_stacked(draft):
+        if draft.includes("etcd"):
+            plan_etcd(draft)
+    elif not (draft.target.kubernetes and draft.includes("control-plane")):
+        stacked_etcd.plan_remaining(draft)
     if draft.target.kubernetes:
         _kubernetes(draft, Version.parse(draft.target.kubernetes))
     plan_maintenance(draft)
@@ -540,6 +545,8 @@ def _with_unique_approvals(steps: tuple[Step, ...]) -> tuple[Step, ...]:
             return step
         action = step.action
         suffix = "maintain" if isinstance(action, MaintainNode) else hop_release(steps, index)
+        if isinstance(action, Finalization) and action.condition:
+            suffix = action.condition.version  # Stacked etcd is part of a Kubernetes hop.
         name = f"{step.approval}-{suffix}"
         if isinstance(action, Finalization):
             action = msgspec.structs.replace(action, approval=name)
@@ -563,6 +570,8 @@ def _kubernetes(draft: Draft, target: Version) -> None:
         plan_control_plane(draft, hop)
         add_ons.plan_hop_add_ons(draft, hop, "after")
     complete_etcd(draft)
+    if joining.is_stacked(draft):
+        stacked_etcd.plan_remaining(draft)
     if draft.includes("nodes"):
         plan_nodes(draft, target)
 
@@ -633,12 +642,14 @@ def _upgrade_lagging_nodes(draft: Draft, hop: Version) -> None:
 def source_of(state: ClusterState, identities: Mapping[str, str] = {}) -> Source:
     """Summarize the cluster state that a plan is based on, including versions and a fingerprint.
     A rollback passes the groups' `identities` at the upgrade, because it must change those."""
+    cluster_id = max((m.cluster_id for m in state.members), default="")
     return Source(
         taken_at=state.taken_at,
         fingerprint=fingerprint(state),
         versions=running(state),
         uid=state.uid or UNSET,
         members={m.host: m.member_id for m in state.members},
+        etcd_cluster=cluster_id if machines.has_stacked_etcd(state) and cluster_id else UNSET,
         disks={h.name: h.etcd_data for h in state.hosts if h.etcd_data},
         leaders=leaders(state),
         pool_sizes=pool_sizes(state),

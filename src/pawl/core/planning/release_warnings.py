@@ -56,6 +56,9 @@ def _installations(draft: Draft, state: ClusterState) -> Iterator[tuple[str, str
     for action in (step.action for step in draft.steps):
         if isinstance(action, STAGING_ACTIONS):
             continue
+        member = action.member if isinstance(action, ReplaceMachine) else None
+        if member and member.source != member.target:
+            yield "etcd", member.source, member.target
         if isinstance(action, InstallAddOn):
             yield add_on_names.get(action.workload, ""), action.old, action.new
         elif isinstance(action, ReplaceMachine) and action.changes_version:

@@ -208,14 +208,15 @@ def add_machine_repairs(draft: Draft) -> None:
     for group in (g for g in state.groups if draft.includes(g.role)):
         if not (broken := _repairable_machines(state, group, target)):
             continue
-        release = target.etcd if group.role == "etcd" else target.kubernetes
+        release = _template_release(state, group, target)
         version = Version.parse(release)
         source = groups.newer_template(draft, group, version)
         if group.role == "control-plane" and not source:
             # The broken machines report no version. Assume the newest that can be rolled back.
             is_newer = not has_api or all(machine.outdated for machine in broken)
             source = f"{version.minor_line + 1}.0" if is_newer else ""
-        if not source or Version.parse(source) <= version:
+        reverts_etcd = any(_reverts_member(state, m.name, target) for m in broken)
+        if not source or (Version.parse(source) <= version and not reverts_etcd):
             continue
         if group.role == "etcd" and old_binary_blocker(state, source, release):
             continue
@@ -271,20 +272,38 @@ def _repair_without_api(
     )
 
 
+def _template_release(state: ClusterState, group: Group, target: Target) -> str:
+    """Return the version of a group's template after the repair, or "" if it needs none."""
+    if group.role == "etcd":
+        return target.etcd
+    if target.kubernetes or not (target.etcd and machines.has_stacked_etcd(state)):
+        return target.kubernetes
+    return str(min(rollback_limits.api_server_versions(state), default=""))
+
+
+def _reverts_member(state: ClusterState, host: str, target: Target) -> bool:
+    """Return whether a machine's stacked etcd member has another release than the target."""
+    version = machines.stacked_etcd_version(state, host) if state.api_server(host) else ""
+    return bool(version and target.etcd) and not machines.is_release(version, target.etcd)
+
+
 def _repairable_machines(state: ClusterState, group: Group, target: Target) -> list[Machine]:
     """Return the machines that are down, unless the target's release cannot start on them."""
-    release = target.etcd if group.role == "etcd" else target.kubernetes
+    release = _template_release(state, group, target)
     if group.role == "worker" or not release:
         return []
     version, has_api = Version.parse(release), state.has_api
     if not (has_api or outages.is_api_down(state)):
         return []
+    lowers_etcd = target.etcd and needs_downgrade(state, Version.parse(target.etcd))
+    if machines.has_stacked_etcd(state) and (lowers_etcd or not has_api):
+        return []  # `kubeadm join` needs the API, and no member joins with an older minor version.
     if group.role == "etcd":
         if needs_downgrade(state, version) or (quorum.has_quorum(state) and not has_api):
             return []
     elif rollback_limits.downgrade_blocker(state, version.minor_line):
         return []
-    names = _broken_machines(state, group, release)
+    names = _broken_machines(state, group, target)
     return [
         m
         for m in group.active
@@ -292,14 +311,15 @@ def _repairable_machines(state: ClusterState, group: Group, target: Target) -> l
     ]
 
 
-def _broken_machines(state: ClusterState, group: Group, release: str) -> list[str]:
-    names = [machine.name for machine in group.active]
+def _broken_machines(state: ClusterState, group: Group, target: Target) -> list[str]:
+    names, release = [m.name for m in group.active], _template_release(state, group, target)
     if machines.in_replacement(state).intersection(names):
         return []  # An ordinary plan completes or reverts that replacement first.
     return [
         name
         for name in names
         if not machines.is_release(machines.running_version(state, group.role, name), release)
+        or _reverts_member(state, name, target)
         if outages.is_machine_down(state, name)
         or any(c.host == name and not c.healthy for c in state.controllers)
     ]

@@ -64,6 +64,14 @@ class Etcd(Protocol):
         """
         ...
 
+    async def remove_member(self, host: str, member_id: str) -> None:
+        """Remove the member with a hexadecimal ID through the member on another host. A member
+        that is already gone is no error.
+
+        Raises `Temporary` if etcd refuses, and `Unreachable` if the result is unknown.
+        """
+        ...
+
     async def defragment(self, host: str, timeout: float) -> None:
         """Defragment the etcd member on a host, and wait up to `timeout` seconds for it to finish.
 

@@ -217,7 +217,7 @@ class Kubeadm(Protocol):
         ...
 
     async def write(self, update: ObjectUpdate) -> None:
-        """Write the objects of a rollback. Raises `Temporary` if one has changed since."""
+        """Write the objects through the API. Raises `Temporary` if one has changed since."""
         ...
 
     async def differences(self, update: ObjectUpdate) -> list[UnannouncedChange]:

@@ -101,6 +101,8 @@ def versions_after(action: Action) -> Iterator[ComponentVersion]:
             components = CONTROL_PLANE if action.role == "control-plane" else ()
             for component in ("etcd",) if action.role == "etcd" else components:
                 yield component, action.host, action.target
+            if action.member:
+                yield from versions_after(action.member)
             if action.node:
                 yield "kubelet", action.host, action.target
 

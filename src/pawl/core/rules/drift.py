@@ -42,6 +42,10 @@ def same_cluster(source: Source, state: ClusterState, *, may_be_restored: bool) 
             f"cluster's is {state.uid}. Check the kubeconfig in pawl.yaml, or create a new plan."
         )
     planned, found = set(source.members.values()), {m.member_id for m in state.members}
+    if source.etcd_cluster and any(m.cluster_id == source.etcd_cluster for m in state.members):
+        planned = found  # The members are replaced together with their machines.
+    elif source.etcd_cluster and not any(m.cluster_id for m in state.members):
+        found = set()
     if planned and found and planned.isdisjoint(found) and not may_be_restored:
         return Violated(
             "etcd has none of the plan's member IDs, so it was restored or belongs to another "
@@ -62,7 +66,8 @@ def detect_drift(plan: Plan, pending: Sequence[Step], state: ClusterState) -> st
     does."""
     ids = {m.host: m.member_id for m in state.members}
     rebuilt = machines.in_replacement(state)
-    for host, member_id in plan.source.members.items():
+    # With stacked etcd in groups, a removal checks the ID of its own member.
+    for host, member_id in () if plan.source.etcd_cluster else plan.source.members.items():
         if ids and host not in ids and host not in rebuilt:
             return (
                 f"etcd member {host} was removed from the member list after the plan was made. "

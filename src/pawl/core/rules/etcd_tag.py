@@ -11,6 +11,7 @@ from __future__ import annotations
 from pawl.core.model.actions import SetEtcdTag
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.images import REVISION
+from pawl.core.model.facts.machines import has_stacked_etcd
 from pawl.core.model.plan import Target
 from pawl.core.model.version import Minor, Version
 from pawl.core.release_data.store import default_release_data
@@ -38,8 +39,7 @@ def tag_change(
         # A newer tag prepares an upgrade that this plan does not include.
         if version is None or version == etcd or (version > etcd and not changes_etcd):
             return None
-        prefix, suffix = "v" * pinned.startswith("v"), REVISION * pinned.endswith(REVISION)
-        return SetEtcdTag(image_tag=f"{prefix}{etcd}{suffix}", is_recorded=False)
+        return tag_for(state, etcd)
     default = kubeadm_etcd or required(default_release_data(), DEFAULT, kubernetes)
     if default is None:
         return None
@@ -47,8 +47,22 @@ def tag_change(
     # evidence, a newer patch release of etcd may be the default of a later kubeadm.
     is_certain = kubeadm_etcd or changes_etcd or config.etcd_tag
     is_newer = etcd > default if is_certain else etcd.minor_line > default.minor_line
+    if has_stacked_etcd(state) and (config.etcd_tag or etcd != default):
+        return tag_for(state, etcd)  # A group can launch a machine at any time.
     tag = f"{etcd}{REVISION}" if is_newer else ""
     return None if tag == config.etcd_tag else SetEtcdTag(image_tag=tag, is_recorded=is_newer)
+
+
+def tag_for(state: ClusterState, etcd: Version) -> SetEtcdTag | None:
+    """Return the change after which a joining node runs this release, or None if the tag is right
+    or is the operator's own and names no version."""
+    current = state.kubeadm.etcd_tag if state.kubeadm else ""
+    if current and version_in(current) in (None, etcd):
+        return None
+    if not (pinned := pinned_tag(state)):
+        return SetEtcdTag(image_tag=f"{etcd}{REVISION}", is_recorded=True)
+    prefix, suffix = "v" * pinned.startswith("v"), REVISION * pinned.endswith(REVISION)
+    return SetEtcdTag(image_tag=f"{prefix}{etcd}{suffix}", is_recorded=False)
 
 
 def final_tag(state: ClusterState, target: Target, kubeadm_etcd: Version | None = None) -> str:

@@ -37,10 +37,15 @@ def lacks_kubelet(state: ClusterState, host: str) -> bool:
 def is_machine_down(state: ClusterState, host: str) -> bool:
     """Return whether the etcd member or the API server of a group's machine is down by its own
     fault."""
-    component = "etcd" if state.member(host) else API_SERVER
-    has_failed = health.assess(state, host, component).has_failed
-    is_own_fault = has_failed and not lacks_dependency(state, host, component)
-    return is_own_fault and machines.group_of(state, host) is not None
+    if machines.group_of(state, host) is None:
+        return False
+    if state.member(host) and health.assess(state, host, "etcd").has_failed:
+        return True
+    if not (state.api_server(host) and health.assess(state, host, API_SERVER).has_failed):
+        return False
+    # The crash of a stacked member is rarely confirmed, because its kubelet cannot report it.
+    is_stacked = state.member(host) is not None and health.has_proven_quorum(state)
+    return is_stacked or not lacks_dependency(state, host, API_SERVER)
 
 
 def is_api_down(state: ClusterState) -> bool:

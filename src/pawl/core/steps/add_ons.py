@@ -10,7 +10,6 @@ from pawl.core.engine.context import POLL_SECONDS, Context, poll_pause
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.formats.chart_diffs import Diff, fields_of, unannounced
 from pawl.core.model.actions import ApplyCrds, InstallAddOn, SetAddOnImages, UpgradeAddOns
-from pawl.core.model.binaries import HostComponent
 from pawl.core.model.changes import UnannouncedChange
 from pawl.core.model.conditions import HOLDS, Verdict, Violated
 from pawl.core.model.errors import StepFailed, Temporary
@@ -62,8 +61,10 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
             "kubeadm would install the wrong kube-proxy. Run `pawl runs abort`, then "
             f"`pawl plan {ctx.plan.target.options}`."
         )
-    await staging.ensure_staged(ctx, HostComponent(host=host, component="kubelet", version=version))
-    release = component.approved_release(ctx, host, "kubelet", version)
+    release = None
+    if host:
+        await staging.ensure_staged(ctx, *action.installs(ctx.state))
+        release = component.approved_release(ctx, host, "kubelet", version)
     found = [await ctx.ports.add_ons.read(w) for w in KUBEADM_ADD_ONS if w in action.old]
     managed = {
         a.workload: KUBEADM_ADD_ONS[a.workload] for a in found if a and not a.externally_managed
@@ -71,10 +72,15 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
     previewed = await kubeadm_objects.preview(ctx, [ctx.step]) if managed else []
     updates = {update.part: update for update in previewed if update.part in managed.values()}
     for workload, name in managed.items():
-        target = f"{host} {name} {version}"
+        target = f"{host or 'runner'} {name} {version}"
         conditions = [partial(admits_new_pods, ctx, managed), partial(_is_managed, ctx, workload)]
-        async with gate.destructive(ctx, "kubeadm-upgrade", target, conditions) as permit:
-            await kubeadm.upgrade(host, name, release, permit.epoch, updates.get(name))
+        async with gate.destructive(
+            ctx, "kubeadm-upgrade", target, conditions, on_host=bool(host)
+        ) as permit:
+            if release:
+                await kubeadm.upgrade(host, name, release, permit.epoch, updates.get(name))
+            elif name in updates:
+                await kubeadm.write(updates[name])
         if name in updates:
             kubeadm_objects.report_unannounced(ctx, updates[name])
     note = "".join(

@@ -198,7 +198,7 @@ def require_same_member(ctx: Context, host: str, state: ClusterState) -> None:
         raise UnexpectedState(
             f"etcd no longer has a member on {host}. Check `etcdctl member list`."
         )
-    if expected and member.member_id != expected:
+    if expected and member.member_id != expected and not ctx.plan.source.etcd_cluster:
         raise UnexpectedState(
             f"etcd member {host} came back with the id {member.member_id}, not {expected}: it has "
             "lost its data or rejoined the cluster. pawl makes no further changes."

@@ -152,8 +152,11 @@ async def sync_kubeadm_config(action: SyncKubeadmConfig, ctx: Context) -> str:
         await staging.ensure_staged(ctx, *action.installs(ctx.state))
         updates = await kubeadm_objects.preview(ctx, [ctx.step])
         await run_upgrade(ctx, action.host, "apply", action.target, *updates)
-    elif lower:
-        for update in await kubeadm_objects.preview(ctx, [ctx.step]):
+    elif lower or not ctx.plan.is_rollback:
+        updates = await kubeadm_objects.preview(ctx, [ctx.step])
+        if not lower:  # No step has staged kubeadm and compared its changes with the plan.
+            kubeadm_objects.require_announced(ctx, updates)
+        for update in updates:
             async with ctx.effect("update-kubeadm-config", action.target, on_host=False):
                 await require_kubeadm(ctx).write(update)
     await _set_version(ctx, action.target, lower=lower)
@@ -173,7 +176,7 @@ def is_superseded(ctx: Context, version: str, config: KubeadmState) -> bool:
     has lost its journal must then not repeat the kubeadm commands of `version`."""
     return any(
         isinstance(step.action, SyncKubeadmConfig)
-        and step.action.host
+        and step.action.is_upgrade
         and step.action.target == config.version
         and Version.parse(config.version) > Version.parse(version)
         for step in ctx.plan.steps

@@ -38,7 +38,7 @@ PORTS = {
     ),
     "etcd": (
         etcd.Etcd,
-        "defragment",
+        "defragment remove_member",
         "sample_traffic "
         "revision connected_peers move_leader snapshot test_restore copy_snapshot snapshot_exists "
         "discard hashes downgrade users",

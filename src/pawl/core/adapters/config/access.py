@@ -27,11 +27,11 @@ def problems_of(data: Mapping[str, Any]) -> Iterator[str]:
     if "control-plane" in in_place and section(data, "api").get("direct") is False:
         yield "api.direct: must be true for control plane nodes in `hosts`; try ssh.forward"
     endpoints = as_list(section(data, "etcd").get("endpoints"))
+    is_kubeadm = section(data, "layout").get("kind") == "kubeadm"
     if data.get("etcd") is None:
         # Restarting a control plane host may stop an etcd member, so pawl must check the quorum.
         # The API is down anyway while its only host restarts, but kubeadm also manages etcd.
         planes = sum("control-plane" in as_list(h.get("roles")) for h in hosts)
-        is_kubeadm = section(data, "layout").get("kind") == "kubeadm"
         is_exempt = planes == 1 and not is_kubeadm and "control-plane" not in grouped
         if "etcd" in roles or (planes and not is_exempt):
             yield "etcd: is missing; add `ca`, `cert` and `key`, so that pawl can check the quorum"
@@ -40,7 +40,7 @@ def problems_of(data: Mapping[str, Any]) -> Iterator[str]:
             yield "etcd.endpoints: is not used, because the members are in `hosts`; remove it"
     elif not endpoints and "control-plane" in in_place and "etcd" not in grouped:
         yield _missing_role("etcd")
-    elif not endpoints:
+    elif not endpoints and (not is_kubeadm or "etcd" in grouped):
         yield "etcd.endpoints: is missing; list the client URL of each member"
     for index, url in enumerate(endpoints):
         if not is_etcd_url(str(url)):

@@ -35,6 +35,7 @@ class EtcdEndpoints:
     Args:
         grouped: Whether the members run in a machine group, which then defines their hosts. Until
             the group has been read, the URLs do.
+        stacked: Whether there are no URLs, because each control plane machine runs a member.
     """
 
     def __init__(
@@ -42,10 +43,11 @@ class EtcdEndpoints:
         urls: Sequence[str],
         *,
         grouped: bool = False,
+        stacked: bool = False,
         resolver: Callable[[str], Awaitable[tuple[str, ...]]] = resolve_name,
     ) -> None:
         self._addresses: dict[str, tuple[str, ...]] = dict.fromkeys(urls, ())
-        self._grouped, self._resolver = grouped, resolver
+        self._grouped, self._stacked, self._resolver = grouped, stacked, resolver
 
     async def resolve(self) -> None:
         """Resolve the names again. A name that does not resolve keeps its previous addresses."""
@@ -59,6 +61,11 @@ class EtcdEndpoints:
 
     def assign(self, hosts: Sequence[HostConfig]) -> list[HostConfig]:
         """Return the hosts with their etcd URLs, followed by a new host for each other URL."""
+        if self._stacked:
+            return [
+                replace(h, roles=(*h.roles, "etcd")) if "control-plane" in h.roles else h
+                for h in hosts
+            ]
         result = list(hosts)
         role = "etcd" if self._grouped else "control-plane"
         has_group_hosts = self._grouped and any("etcd" in h.roles for h in hosts)

@@ -119,6 +119,16 @@ class GatewayEtcd:
                 f"{leader_host} did not transfer leadership to {to_host}: {error.text}", delay=1.0
             ) from error
 
+    async def remove_member(self, host: str, member_id: str) -> None:
+        request = {"ID": str(int(member_id, 16))}
+        try:
+            await self._gateway.call(self._url(host), "cluster/member/remove", request, Range)
+        except EtcdRefused as error:
+            if "member not found" not in error.text:
+                # etcd refuses until the other members have been connected for five seconds.
+                message = f"etcd did not remove member {member_id}: {error.text}."
+                raise Temporary(message, delay=5.0) from error
+
     async def defragment(self, host: str, timeout: float) -> None:
         try:
             await self._gateway.call(self._url(host), "maintenance/defragment", {}, Range, timeout)

@@ -227,7 +227,8 @@ def _unmatched_member_reason(entry: MemberEntry, running: Collection[str]) -> st
         )
     return (
         f"its URLs ({urls}) do not match any host with the role etcd; add the host to pawl.yaml, "
-        "or its client URL to etcd.endpoints"
+        "or its client URL to etcd.endpoints; if its machine is gone, remove it: etcdctl member "
+        f"remove {hex_id(entry.id)}"
     )
 
 

@@ -11,6 +11,7 @@ from pawl.core.adapters.kube.objects import IgnoredResponse
 from pawl.core.adapters.kube.paths import namespaced_path, object_path
 from pawl.core.adapters.kube.port import node_path
 from pawl.core.adapters.kubeadm.commands import join_documents
+from pawl.core.formats.kubeadm_objects import CLUSTER_ADMINS
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.kube.api_objects import ConfigMapPart
@@ -18,7 +19,6 @@ from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.version import Minor
 
 NAMESPACE = "kube-system"
-CLUSTER_ADMINS = "kubeadm:cluster-admins"
 _CRI_SOCKET = "kubeadm.alpha.kubernetes.io/cri-socket"
 _UNBALANCED_NODES = (
     "node-role.kubernetes.io/control-plane,node.kubernetes.io/exclude-from-external-load-balancers"
@@ -83,13 +83,7 @@ async def annotate_cri_socket(client: KubeClient, node: str, socket: str) -> Non
 
 async def bind_cluster_admins(client: KubeClient) -> None:
     """Create the ClusterRoleBinding that `kubeadm upgrade apply` 1.29 creates, if it is missing."""
-    rbac = "rbac.authorization.k8s.io"
-    binding = {
-        "metadata": {"name": CLUSTER_ADMINS},
-        "roleRef": {"apiGroup": rbac, "kind": "ClusterRole", "name": "cluster-admin"},
-        "subjects": [{"apiGroup": rbac, "kind": "Group", "name": CLUSTER_ADMINS}],
-    }
-    await client.done("POST", PATHS["ClusterRoleBinding"], binding, 409)
+    await client.done("POST", PATHS["ClusterRoleBinding"], CLUSTER_ADMINS, 409)
 
 
 async def _config_map(client: KubeClient, name: str, key: str) -> str:

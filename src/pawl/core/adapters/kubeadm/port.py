@@ -17,7 +17,7 @@ from pawl.core.adapters.kubeadm import cluster, commands, kubelet_files, objects
 from pawl.core.adapters.kubeadm.preview import Preview
 from pawl.core.adapters.kubeadm.rendering import Renderer, installed_kubeadm
 from pawl.core.formats import package_sources
-from pawl.core.model.actions import StageImages
+from pawl.core.model.actions import StageImages, SyncKubeadmConfig
 from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import flags, kubeadm_flags
@@ -59,7 +59,11 @@ class LiveKubeadm:
         listers = [s.action.host for s in plan.steps if isinstance(s.action, StageImages)]
         searched = list(dict.fromkeys([*listers, *hosts]))
         directory = self._directory("")
-        renderer = Renderer(self._hosts, self._artifacts, directory, plan.binaries, searched)
+        hops = (s.action.target for s in plan.steps if isinstance(s.action, SyncKubeadmConfig))
+        previous = {*plan.source.versions.get("kube-apiserver", ()), *filter(None, hops)}
+        renderer = Renderer(
+            self._hosts, self._artifacts, directory, plan.binaries, searched, previous
+        )
         preview = Preview(self._client, renderer, self._saved, plan, hosts)
         return [update for step in steps for update in await preview.updates(step)]
 

@@ -16,7 +16,9 @@ from pawl.core.formats.kubeadm_objects import CLUSTER_CONFIGURATION, KUBEADM_CON
 from pawl.core.model.actions import SetAddOnImages, SyncKubeadmConfig, UpgradeAddOns
 from pawl.core.model.changes import ObjectUpdate
 from pawl.core.model.errors import StepFailed
-from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
+from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, differs_from_kubeadm, kubeadm_release
+from pawl.core.model.facts.images import image_of
+from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.ports.hosts import KubeadmPart
@@ -41,6 +43,8 @@ class Preview:
         if isinstance(action, UpgradeAddOns):
             return [
                 await self._upgrade(step, name, action.target)
+                if action.host or await self.renderer.can_run(action.target)
+                else await self._retag(step, workload, action.target)
                 for workload, name in KUBEADM_ADD_ONS.items()
                 if workload in action.old and (await self._read([workload]))[workload]
             ]
@@ -56,7 +60,37 @@ class Preview:
             return [await self._edit_config(step, action, is_lower=True)]
         if action.host:
             return [await self._upgrade(step, "apply", action.target)]
+        if action.target and not self.plan.is_rollback:
+            return [await self._prepare_join(step, action)]
         return [await self._edit_config(step, action, is_lower=False)]
+
+    async def _prepare_join(self, step: Step, action: SyncKubeadmConfig) -> ObjectUpdate:
+        """Predict the cluster-wide part of `kubeadm upgrade apply` for a control plane without SSH.
+        If kubeadm cannot run on this machine, only the version and the bindings change."""
+        if await self.renderer.can_run(action.target):
+            update = await self._upgrade(step, "apply", action.target)
+        else:
+            update = await self._edit_config(step, action, is_lower=False)
+        before, after = dict(update.before), dict(update.after)
+        bindings = kubeadm_objects.join_bindings(Minor.parse(action.target))
+        for subject, found in (await self._read(bindings)).items():
+            if found is None:
+                before[subject], after[subject] = None, bindings[subject]
+        return self._update(step, "apply", action.target, before, after, update.conflicts)
+
+    async def _retag(self, step: Step, workload: str, version: str) -> ObjectUpdate:
+        """Predict an add-on's upgrade without kubeadm, which changes only its image."""
+        live = await self._read([workload, KUBEADM_CONFIG])
+        text = (live.pop(KUBEADM_CONFIG) or {}).get("data", {}).get(CLUSTER_CONFIGURATION, "")
+        config, name = kubeadm_config.parse_state(text), KUBEADM_ADD_ONS[workload]
+        content = deepcopy(live[workload] or {})
+        container = kubeadm_objects.main_container(content, name)
+        add_on = AddOn(workload=workload, images=((name, container["image"]),))
+        if differs_from_kubeadm(add_on, config, Version.parse(version)):
+            release = kubeadm_release(workload, config, Version.parse(version))
+            container["image"] = image_of(container["image"], release)
+        after = {workload: kubeadm_objects.with_rollout_delay(workload, content)}
+        return self._update(step, name, version, live, after, {})
 
     async def _read(self, subjects: Iterable[str]) -> dict[str, Json | None]:
         subjects = list(subjects)

@@ -65,7 +65,8 @@ class Renderer:
     Attributes:
         directory: The hosts' directory of staged kubelet releases, which include kubeadm.
         binaries: The plan's checksums. A staged file runs only if it matches them.
-        searched: The hosts that may have a staged kubeadm.
+        searched: The hosts that may have a staged kubeadm. Without any, kubeadm is downloaded.
+        previous: The releases that the control plane ran when the plan was made.
     """
 
     hosts: SshHosts
@@ -73,6 +74,7 @@ class Renderer:
     directory: str
     binaries: Collection[Binaries]
     searched: Sequence[str]
+    previous: Collection[str] = ()
     _found: dict[str, Program | None] = field(default_factory=dict)
 
     async def outputs(
@@ -80,13 +82,14 @@ class Renderer:
     ) -> tuple[list[Objects], dict[str, Json]]:
         """Return the objects of each available older kubeadm, oldest first, and of kubeadm
         `version`. `live` has the ConfigMaps that configure kubeadm, and `host` has the patches.
+        It is "" if the control plane is in machine groups.
 
         Raises:
             StepFailed: kubeadm `version` is unavailable or rejects the configuration.
         """
         if (program := await self._find(version)) is None:
             raise StepFailed(f"kubeadm {version} is not staged, and cannot run on this machine")
-        patches = {} if part == "apply" else await self._patches(host)
+        patches = {} if part == "apply" or not host else await self._patches(host)
         new = await self._render(program, part, version, live, patches)
         older: list[Objects] = []
         for program in await self._older(host, Version.parse(version)):
@@ -94,10 +97,14 @@ class Renderer:
                 older.append(await self._render(program, part, version, live, patches))
         return older, new
 
+    async def can_run(self, version: str) -> bool:
+        return await self._find(version) is not None
+
     async def _older(self, host: str, target: Version) -> list[Program]:
-        installed = await installed_kubeadm(self.hosts, host)
+        installed = await installed_kubeadm(self.hosts, host) if host else None
         programs = {installed.version: installed} if installed else {}
-        for version in {row.version for row in self.binaries if row.component == "kubelet"}:
+        staged = {row.version for row in self.binaries if row.component == "kubelet"}
+        for version in staged if host else self.previous:
             is_needed = version not in programs and Version.parse(version) < target
             if is_needed and (program := await self._find(version)):
                 programs[version] = program
@@ -106,7 +113,8 @@ class Renderer:
 
     async def _find(self, version: str) -> Program | None:
         if version not in self._found:
-            self._found[version] = await self._staged(version) or await self._cached(version)
+            found = await self._staged(version) or await self._cached(version)
+            self._found[version] = found or await self._downloaded(version)
         return self._found[version]
 
     async def _staged(self, version: str) -> Program | None:
@@ -124,6 +132,13 @@ class Renderer:
         if Version.parse(version) in cached and not confine.sandbox_blocker():
             with suppress(ArtifactError, KeyError):
                 artifact = await self.artifacts.fetch("kubelet", version)
+                return Program(version, "", str(artifact.file("kubeadm").path))
+        return None
+
+    async def _downloaded(self, version: str) -> Program | None:
+        if not (self.searched or confine.sandbox_blocker()):
+            with suppress(ArtifactError):
+                artifact = await self.artifacts.fetch("kubeadm", version)
                 return Program(version, "", str(artifact.file("kubeadm").path))
         return None
 

@@ -307,8 +307,10 @@ class LiveObserver:
         if self._etcd is None:
             return (), ()
         hosts = self._inventory.with_role("etcd")
-        if not hosts and any(g.role == "etcd" for g in self._config.groups):
-            why = "the etcd group has no machine with an address"
+        is_grouped = any(g.role == "etcd" for g in self._config.groups)
+        if not hosts and (is_grouped or self._config.has_joining_members):
+            owner = "etcd group" if is_grouped else "control plane"
+            why = f"the {owner} has no machine with an address"
             return (), (Unread(source="etcd member list", why=why),)
         return await self._etcd.read(hosts)
 

@@ -13,7 +13,7 @@ from pawl.core.model.binaries import HostComponent
 from pawl.core.model.facts import add_ons
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.workloads import AddOn, Images
-from pawl.core.model.names import Name, OptionalVersion, VersionText, WorkloadName
+from pawl.core.model.names import Name, OptionalName, OptionalVersion, VersionText, WorkloadName
 from pawl.core.model.version import Version
 
 SECONDS_PER_POD = 12.0
@@ -37,13 +37,13 @@ class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
     """Upgrade kube-proxy and CoreDNS with the target version of kubeadm, and wait for their
     rollouts.
 
-    kubeadm runs on the control plane `host`. `old` maps each workload that it updates to the
-    workload's previous images.
+    kubeadm runs on the control plane `host` or, if that is "", on the runner. `old` maps each
+    workload that it updates to the workload's previous images.
     """
 
     SECONDS = 3.0
 
-    host: Name
+    host: OptionalName
     target: VersionText
     old: dict[WorkloadName, Images]
     limits: ProxyLimits = UNSET
@@ -65,7 +65,7 @@ class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
 
     def installs(self, state: ClusterState) -> tuple[HostComponent, ...]:
         """Return the kubelet's release, which contains kubeadm."""
-        return host_components(self.host, self.target, "kubelet")
+        return host_components(self.host, self.target, "kubelet") if self.host else ()
 
     @property
     def changed_add_ons(self) -> tuple[str, ...]:

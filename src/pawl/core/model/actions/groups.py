@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from pawl.core.model.actions.action import Action, is_unread
@@ -29,14 +30,39 @@ LASTING_MILESTONES = (SUCCESSORS, REVISION, IMAGES, ESTABLISHED)
 """The milestones that are kept after their step is done, because later steps read them."""
 
 
+class MemberChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The versions of stacked etcd on a group's old and new machines."""
+
+    source: OptionalVersion
+    target: VersionText
+
+
 class GroupAction(Action, frozen=True, kw_only=True):
     """The base class of the actions that move a group from version `source` to `target`. The two
-    are equal if only the machine image changes."""
+    are equal if only the machine image or stacked `etcd` changes."""
 
     group: Name
     role: GroupRole
     source: OptionalVersion
     target: VersionText
+    etcd: MemberChange | UnsetType = UNSET
+
+    def _is_superseded(self, state: ClusterState) -> bool:
+        """Return whether a later rollout of stacked etcd has begun. It may have the same Kubernetes
+        version, or the same minor version."""
+        if not self.etcd or not self.etcd.source or self.is_downgrade:
+            return False
+        source, target = Version.parse(self.etcd.source), Version.parse(self.etcd.target)
+        busy = machines.in_replacement(state)
+        members = [m for m in state.members if m.version and m.host not in busy]
+        if source >= target or len(members) < len(state.members) - 1:
+            return False
+        running = [Version.parse(m.version or "") for m in members]
+        if not running or min(running) < target:
+            return False
+        servers = (state.api_server(m.host) for m in members)
+        newest = max((Version.parse(s.version) for s in servers if s and s.version), default=None)
+        return max(running) > target or bool(newest and newest > Version.parse(self.target))
 
     @property
     def changes_version(self) -> bool:
@@ -49,6 +75,8 @@ class GroupAction(Action, frozen=True, kw_only=True):
     def is_complete(self, state: ClusterState) -> bool | None:
         """Return True if a later hop of the plan has begun. Otherwise, the journal decides."""
         group = state.group(self.group)
+        if self._is_superseded(state):
+            return True
         if group is None or has_reached(self.source or None, "", self.target) is not False:
             return None
         settled = {m.name for m in group.active} - machines.in_replacement(state)
@@ -108,7 +136,14 @@ class ReplaceMachine(GroupAction, frozen=True, kw_only=True, tag="replace-machin
 
     @property
     def upgraded_member(self) -> str:
-        return self.host if self.role == "etcd" else ""
+        return self.host if self.role == "etcd" or self.etcd else ""
+
+    @property
+    def member(self) -> UpgradeEtcdMember | None:
+        """Return the version change of the machine's stacked etcd member, if it has one."""
+        if not self.etcd:
+            return None
+        return UpgradeEtcdMember(host=self.host, source=self.etcd.source, target=self.etcd.target)
 
     @property
     def affected_hosts(self) -> tuple[str, ...]:
@@ -135,9 +170,11 @@ class ReplaceMachine(GroupAction, frozen=True, kw_only=True, tag="replace-machin
             return self._member_upgrade().is_complete(state)
         if (node := state.node(self.node)) and not group.named(node.host):
             return False
-        if self.machine and not self.canary:
+        if (self.machine and not self.canary) or self._is_superseded(state):
             return True
         if group.is_template_unknown and not self.changes_version:
+            return None
+        if self.etcd and not (state.members and state.kubeadm):
             return None
         left = len(machines.remaining(state, group, self.source, self.target))
         return left < max(1, len(group.active)) if self.canary else left <= self.keep
@@ -146,6 +183,7 @@ class ReplaceMachine(GroupAction, frozen=True, kw_only=True, tag="replace-machin
         if self.role == "etcd":
             return edits.etcd_down(state, self.host)
         if self.role == "control-plane" and not self.surge:
+            state = edits.etcd_down(state, self.host) if self.etcd else state
             return edits.api_server_down(state, self.host)
         return state
 
@@ -161,6 +199,8 @@ class ReplaceMachine(GroupAction, frozen=True, kw_only=True, tag="replace-machin
             )
         if self.role == "worker":
             return state
+        if self.member:
+            state = self.member.after(state)
         for name in (c for c in CONTROL_PLANE if state.installed(host, c).version):
             state = edits.emulation(edits.started(state, host, name, version), host, name, "")
         state = edits.api_server(state, host, version=version, emulation_version=None, ready=True)

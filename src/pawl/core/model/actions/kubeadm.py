@@ -8,7 +8,7 @@ from pawl.core.model.actions.action import Action, host_components
 from pawl.core.model.binaries import HostComponent
 from pawl.core.model.facts.cluster import ClusterState, KubeadmState
 from pawl.core.model.names import LongFlag, Name, OptionalName, OptionalVersion, VersionText
-from pawl.core.model.version import has_reached
+from pawl.core.model.version import Version, has_reached
 
 
 class StageImages(Action, frozen=True, kw_only=True, tag="stage-images"):
@@ -35,7 +35,7 @@ class SyncKubeadmConfig(Action, frozen=True, kw_only=True, tag="sync-kubeadm-con
         source: The version in kubeadm-config at planning time, or "" if it is unknown.
         target: The release, or "" to keep the version.
         host: The control plane host on which the kubeadm of a newer release migrates its ConfigMaps
-            and RBAC rules. If it is "", the step only edits kubeadm-config through the API.
+            and RBAC rules. If it is "", the step makes its changes through the API.
         flags: The API server flags that pawl has set, and adds to `apiServer.extraArgs`.
     """
 
@@ -47,6 +47,12 @@ class SyncKubeadmConfig(Action, frozen=True, kw_only=True, tag="sync-kubeadm-con
     target: OptionalVersion = ""
     host: OptionalName = ""
     flags: tuple[LongFlag, ...] = ()
+
+    @property
+    def is_upgrade(self) -> bool:
+        if self.host or not self.source:
+            return bool(self.target)
+        return Version.parse(self.source) < Version.parse(self.target)
 
     def is_complete(self, state: ClusterState) -> bool | None:
         if self.flags or not self.source:

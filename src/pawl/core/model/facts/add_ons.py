@@ -71,12 +71,19 @@ def differs_from_kubeadm(add_on: AddOn, config: KubeadmState | None, release: Ve
     running = release_of(add_on)
     if add_on.workload == KUBE_PROXY:
         return not running or Version.parse(running) != release
-    expected = KUBEADM_COREDNS.get(min(release.minor_line, max(KUBEADM_COREDNS)))
-    if config and config.coredns is not None:
-        expected = config.coredns
+    expected = kubeadm_release(add_on.workload, config, release)
     if not running or not expected:
         return False
     return Version.parse(running) < Version.parse(expected)
+
+
+def kubeadm_release(workload: str, config: KubeadmState | None, release: Version) -> str:
+    """Return the version of an add-on that a release's kubeadm installs, or "" if it is unknown."""
+    if workload == KUBE_PROXY:
+        return str(release)
+    if config and config.coredns is not None:
+        return config.coredns
+    return KUBEADM_COREDNS.get(min(release.minor_line, max(KUBEADM_COREDNS)), "")
 
 
 def at_release(images: Images, release: str) -> Images:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.facts.groups import Group, GroupRole, Machine
 from pawl.core.model.version import has_reached, release_prefix
@@ -21,6 +23,12 @@ def group_of(state: ClusterState, host: str) -> Group | None:
         return state.group(found.group)
     names = (p.group for p in state.progress for r in p.replacements if r.machine.name == host)
     return state.group(next(names, ""))
+
+
+def has_stacked_etcd(state: ClusterState) -> bool:
+    """Return whether the machines of the control plane groups also run the etcd members."""
+    groups = {group.name for group in state.groups if group.role == "control-plane"}
+    return bool(groups) and any(h.group in groups and "etcd" in h.roles for h in state.hosts)
 
 
 def is_in_group(state: ClusterState, node: Node) -> bool:
@@ -51,7 +59,8 @@ def is_release(version: str, target: str) -> bool:
 def remaining(state: ClusterState, group: Group, source: str, target: str) -> list[Machine]:
     """Return the machines that a rollout from version `source` to `target` has yet to replace.
 
-    The running version decides if it changes and is known. Otherwise, the driver decides.
+    The running version decides if it changes and is known. Otherwise, the driver decides. The
+    version of stacked etcd comes from kubeadm-config, so a machine with another one is outdated.
     """
 
     def is_old(machine: Machine) -> bool:
@@ -60,7 +69,26 @@ def remaining(state: ClusterState, group: Group, source: str, target: str) -> li
             return machine.outdated
         return not is_release(version, target) and not has_reached(version, source, target)
 
-    return [m for m in group.active if is_old(m)]
+    found = []
+    for machine in group.active:
+        if is_old(machine):
+            found.append(machine)
+        elif group.role == "control-plane" and _has_other_etcd(state, machine.name):
+            found.append(replace(machine, outdated=True))
+    return found
+
+
+def stacked_etcd_version(state: ClusterState, host: str) -> str:
+    """Return the version of a machine's stacked member, or that of its pod if it is down."""
+    if state.member(host) is None:
+        return ""
+    return running_version(state, "etcd", host) or state.installed(host, "etcd").version
+
+
+def _has_other_etcd(state: ClusterState, host: str) -> bool:
+    tag = state.kubeadm.etcd_tag if state.kubeadm else ""
+    version, release = stacked_etcd_version(state, host), release_prefix(tag.removeprefix("v"))
+    return bool(version and release) and not is_release(version, release)
 
 
 def added_machines(state: ClusterState, group: Group) -> list[Machine]:

@@ -52,9 +52,10 @@ class EtcdConfig(Section, frozen=True, kw_only=True):
     """Path to the private key of the etcd client certificate."""
     endpoints: tuple[str, ...] = ()
     """Client URL of each member, such as `https://etcd-0.example:2379`. Required unless the members
-    are listed in `hosts`. In a machine group, each name must resolve to a machine's address."""
+    are listed in `hosts` or are kubeadm's stacked etcd. In a machine group, each name must resolve
+    to a machine's address."""
     client_port: Port = ETCD_PORT
-    """Client port of each etcd member in `hosts`."""
+    """Client port of each etcd member, unless `endpoints` is set."""
     data_dir: str = ETCD_DATA_DIR
     """etcd data directory on the hosts. Used only if pawl cannot read a member's own
     configuration."""

@@ -151,6 +151,15 @@ class Config(Section, frozen=True, kw_only=True):
         return [EtcdAddress(h.name, h.address, self.etcd_port) for h in self.with_role("etcd")]
 
     @property
+    def has_joining_members(self) -> bool:
+        """Return whether each control plane machine runs an etcd member that `kubeadm join` has
+        added, and pawl finds the members through these machines instead of pawl.yaml."""
+        if self.etcd is None or self.etcd.endpoints or not self.layout.supports.kubeadm_phases:
+            return False
+        is_listed = self.with_role("etcd") or self.with_role("control-plane")
+        return not (is_listed or any(group.role == "etcd" for group in self.groups))
+
+    @property
     def uses_ssh_tunnel(self) -> bool:
         return self.ssh is not None and self.ssh.forward
 

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 
 from pawl.core.model.actions import CheckRollbackReadiness
+from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plan import Plan, Target
@@ -46,7 +47,7 @@ def instructions(state: ClusterState, target: Target) -> Iterator[str]:
             "pawl.yaml with `{kind: health}`, and remove the load balancer from `hosts`. pawl then "
             "restarts the API servers without draining them, so some requests can fail."
         )
-    stalled = [host.name for host in state.hosts if outages.lacks_kubelet(state, host.name)]
+    stalled = [h.name for h in state.hosts if h.ssh and outages.lacks_kubelet(state, h.name)]
     if stalled:
         kubelet = state.installed(stalled[0], "kubelet")
         yield (
@@ -71,6 +72,9 @@ def instructions(state: ClusterState, target: Target) -> Iterator[str]:
         if broken := [
             host for host in unhealthy if not outages.lacks_dependency(state, host, name)
         ]:
+            if machines.has_stacked_etcd(state):
+                yield _STACKED_REPAIR.format(hosts=abbreviate(broken))
+                continue
             version = (target.etcd if name == "etcd" else target.kubernetes) or "a working release"
             yield (
                 f"{name} does not respond on {abbreviate(broken)}, and pawl has no SSH access "
@@ -78,6 +82,13 @@ def instructions(state: ClusterState, target: Target) -> Iterator[str]:
                 f"{version}, replace these machines one at a time"
                 f"{' with their data disks' if name == 'etcd' else ''}, and repeat this command."
             )
+
+
+_STACKED_REPAIR = (
+    "kube-apiserver does not respond on {hosts}, and pawl has no SSH access there. Do not delete "
+    "these machines: they hold etcd's data, and `kubeadm join` needs the API. Log in to them, fix "
+    "the error or set the previous image in /etc/kubernetes/manifests, and repeat this command."
+)
 
 
 def _lost_hosts(lost: Sequence[Host], state: ClusterState) -> str:

@@ -31,7 +31,7 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, RollbackPath, Step
 from pawl.core.model.version import Minor, Version
 from pawl.core.planning.etcd import needs_downgrade
-from pawl.core.rules import etcd, rollback_limits
+from pawl.core.rules import etcd, membership, rollback_limits
 
 PREFIX = "rollback/"
 NONE, SNAPSHOT, PREVIOUS_MINOR = "none", "snapshot", "previous-minor"
@@ -131,6 +131,8 @@ def path_after(action: Action, state: ClusterState) -> RollbackPath | None:
     match action:
         case FinalizeApiServer() | UpgradeControlPlaneNode():
             return _previous_minor(Minor.parse(action.target) + -1, state)
+        case ReplaceMachine() if action.member and not action.changes_version:
+            return _stacked_etcd(action.member, state)
         case ComponentAction() | GroupAction() if action.source in ("", action.target):
             return None
         case EtcdMemberAction():
@@ -199,6 +201,14 @@ def _previous_minor(minor: Minor, state: ClusterState) -> RollbackPath:
     return _path(PREVIOUS_MINOR, how)
 
 
+def _stacked_etcd(member: EtcdMemberAction, state: ClusterState) -> RollbackPath | None:
+    if member.source in ("", member.target):
+        return None
+    if needs_downgrade(state, Version.parse(member.source)):
+        return _path(NONE, membership.NO_DOWNGRADE)
+    return _path("old-nodes", f"The new machines are replaced, with etcd {member.source}.")
+
+
 def _group(action: GroupAction, state: ClusterState) -> RollbackPath:
     source = Version.parse(action.source)
     how = (
@@ -207,6 +217,12 @@ def _group(action: GroupAction, state: ClusterState) -> RollbackPath:
     )
     if action.role == "etcd" and (path := _etcd(action, state)).name != "old-binary":
         return path
+    if isinstance(action, ReplaceMachine) and action.member:
+        member, own = action.member, _stacked_etcd(action.member, state)
+        if own and own.name == NONE:
+            if blocker := membership.join_blocker(source, Version.parse(member.target)):
+                return _path(NONE, f"{blocker} {membership.NO_DOWNGRADE}")
+            how += f" etcd keeps {member.target}, because a new member cannot be older."
     if action.role == "control-plane" and rollback_limits.serves_newer(state, source.minor_line):
         path = _control_plane(source, state)
         return path if path.name == NONE else _path(path.name, f"{how} {path.description}")

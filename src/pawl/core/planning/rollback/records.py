@@ -76,7 +76,7 @@ def _parts(action: Action) -> Iterator[Action]:
     yield action
     if isinstance(action, UpgradeControlPlaneNode):
         yield from action.changes
-    elif isinstance(action, UpgradeApiServerAndEtcd):
+    elif isinstance(action, UpgradeApiServerAndEtcd | ReplaceMachine) and action.member:
         yield action.member
 
 

@@ -61,7 +61,7 @@ def managed(facts: Facts) -> Iterator[Finding]:
                 "is running, but not from the binary or static pod that `layout` describes. pawl "
                 "cannot upgrade a component in place if it runs under `docker run` or a wrapper.",
                 "Correct `layout` in pawl.yaml, or upgrade the cluster with its installer."
-                if is_stacked  # pawl cannot replace such machines (PAWL-G007).
+                if is_stacked  # Only kubeadm lets pawl replace such machines (PAWL-G007).
                 else "Correct `layout` in pawl.yaml, or replace the machines instead "
                 "(docs/how-to/machine-groups.md).",
             )

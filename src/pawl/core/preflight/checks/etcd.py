@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from pawl.core.model.facts import etcd_flags, flags
+from pawl.core.model.facts import etcd_flags, flags, machines
 from pawl.core.model.facts.cluster import EtcdMember, Installed
 from pawl.core.model.facts.etcd_settings import Setting, Source
 from pawl.core.model.facts.flags import parse_bool
@@ -83,7 +83,7 @@ def clean(facts: Facts) -> Iterator[Finding]:
                 "differs."
             )
             yield finding(Code.ETCD_ALARM, _subject(m), f"has an active {alarm} alarm.", remedy)
-        if m.learner:
+        if m.learner and m.host not in machines.in_replacement(facts.state):
             yield finding(Code.ETCD_LEARNER, _subject(m), "is a learner.")
 
 
@@ -150,6 +150,8 @@ def quota(facts: Facts) -> Iterator[Finding]:
 
 @check(Exempt.IN_PLANNER)
 def size(facts: Facts) -> Iterator[Finding]:
+    if machines.has_stacked_etcd(facts.state):
+        return  # No member restarts, and a surge adds a voter temporarily.
     voters = len(facts.state.voters)
     static = any(facts.state.installed(m.host, "etcd").pod for m in facts.state.voters)
     if voters == 2 and (facts.touches_etcd or (static and facts.drains_nodes)):
@@ -230,8 +232,8 @@ def releases(facts: Facts) -> Iterator[Finding]:
 @check(Exempt.NEW_VERSION)
 def dropped(facts: Facts) -> Iterator[Finding]:
     """Report etcd flags that the target release has removed, and name their replacements."""
-    if not facts.touches_etcd:
-        return
+    if not facts.touches_etcd or machines.has_stacked_etcd(facts.state):
+        return  # `joining_node` checks the flags that kubeadm generates for new machines.
     target = Version.parse(facts.target.etcd)
     for host in facts.state.hosts:
         installed = host.component("etcd")
@@ -426,4 +428,7 @@ def known_hosts(facts: Facts) -> Iterator[Finding]:
                 Code.ETCD_HOST_UNKNOWN,
                 _subject(m),
                 f"({m.client_url}) does not match any host in pawl.yaml.",
+                f"If its machine is gone, run `etcdctl member remove {m.member_id}`."
+                if facts.config.has_joining_members
+                else None,
             )

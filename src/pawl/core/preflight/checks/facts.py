@@ -125,16 +125,26 @@ class Facts:
         return [
             g
             for g in self.state.groups
-            if role in (None, g.role) and (target := self.group_target(g))
-            if any(
-                m.outdated
-                or g.is_template_unknown
-                or not machines.is_release(
-                    machines.running_version(self.state, g.role, m.name), target
-                )
-                for m in g.active
-            )
+            if role in (None, g.role) and (self._has_old_machine(g) or self._has_old_member(g))
         ]
+
+    def _has_old_machine(self, group: Group) -> bool:
+        target = self.group_target(group)
+        return bool(target) and any(
+            m.outdated
+            or group.is_template_unknown
+            or not machines.is_release(
+                machines.running_version(self.state, group.role, m.name), target
+            )
+            for m in group.active
+        )
+
+    def _has_old_member(self, group: Group) -> bool:
+        """Return whether the plan changes the version of a stacked etcd member in the group."""
+        if group.role != "control-plane" or not self.touches_etcd:
+            return False
+        members = (self.state.member(m.name) for m in group.active)
+        return any(member and member.version != self.target.etcd for member in members)
 
     @property
     def changes_api_backends(self) -> bool:

@@ -10,6 +10,7 @@ from pawl.core.model.facts.groups import Group, GroupProblem, ProblemKind
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.version import Minor
+from pawl.core.model.version_table import KUBEADM_LEARNER_SINCE
 from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules import quorum, skew
 from pawl.core.rules.deletions import (
@@ -43,6 +44,7 @@ _ALWAYS_REPORTED = (
     "unassigned-change",
 )
 """The problems that also matter for a group without machines to replace."""
+MIN_VOTERS_WITHOUT_SURGE = 3
 _IN_PLACE = "list the machines under `hosts` to upgrade them in place"
 
 
@@ -93,8 +95,16 @@ def _obstacles(facts: Facts, group: Group) -> Iterator[tuple[str, str]]:
                 "has fewer than three etcd members, so a replacement would break quorum.",
                 f"Add members, or {_IN_PLACE}.",
             )
+    elif group.role == "control-plane" and facts.config.has_joining_members:
+        yield from _membership_obstacles(facts, group)
     elif isinstance(stacked := runs_no_etcd(state, group, group.active), Violated):
-        yield stacked.reason, f"Remove the group from pawl.yaml, and {_IN_PLACE}."
+        remedy = f"Remove the group from pawl.yaml, and {_IN_PLACE}."
+        if group.role == "control-plane":
+            remedy = (
+                "If the machines run `kubeadm join`, set `layout.kind: kubeadm` and an `etcd` "
+                f"section without `endpoints`. Otherwise, remove the group, and {_IN_PLACE}."
+            )
+        yield stacked.reason, remedy
     if group.role != "control-plane":
         return
     if others := [a.host for a in state.api_servers if not machines.group_of(state, a.host)]:
@@ -107,6 +117,29 @@ def _obstacles(facts: Facts, group: Group) -> Iterator[tuple[str, str]]:
             "is behind an HAProxy that cannot add servers at runtime: it is older than 2.6, or its "
             "backend uses a static algorithm (static-rr or a map-based hash).",
             "Upgrade HAProxy, or configure `balance leastconn` or `hash-type consistent`.",
+        )
+
+
+def _membership_obstacles(facts: Facts, group: Group) -> Iterator[tuple[str, str]]:
+    """Yield the reasons why a group with stacked etcd cannot exchange its members safely."""
+    state, voters = facts.state, len(facts.state.voters)
+    if state.kubeadm and (state.kubeadm.external_etcd or not state.kubeadm.exists):
+        yield (
+            "has no stacked etcd according to kubeadm-config, so new machines add no member.",
+            "List the client URL of each member in `etcd.endpoints`.",
+        )
+    is_replacing = any(p.replacements for p in state.progress)
+    if not group.surges and 0 < voters < MIN_VOTERS_WITHOUT_SURGE and not is_replacing:
+        yield (
+            f"removes each etcd member before its successor joins, and etcd has only {voters}.",
+            f"Use a driver that can surge, add machines, or {_IN_PLACE}.",
+        )
+    span = skew.api_range(state)
+    if voters == 1 and span and span[0] < KUBEADM_LEARNER_SINCE:
+        yield (
+            f"has the only etcd member. kubeadm before {KUBEADM_LEARNER_SINCE} adds the second one "
+            "as a voter, so a failed join would break quorum.",
+            f"Add two machines, or {_IN_PLACE}.",
         )
 
 
@@ -123,7 +156,7 @@ def control_plane(facts: Facts) -> Iterator[Finding]:
             "load balancer, they reach older API servers, and its pods may not start until the "
             "last old server is gone.",
         )
-    if _is_minor_upgrade(facts):
+    if _is_minor_upgrade(facts) and not facts.config.layout.supports.bundled_add_ons:
         yield finding(
             Code.MACHINE_APPLIES_ADD_ONS,
             "control plane",

@@ -18,6 +18,7 @@ from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.facts.groups import Group, GroupProgress, GroupRole, Machine, Replacement
 from pawl.core.ports.groups import Gate, ZonedDriver
+from pawl.core.rules.membership import blocks_join
 from pawl.core.rules.zone_balance import has_zones
 from pawl.core.steps.groups import ownership
 
@@ -98,6 +99,7 @@ class GroupControl:
         self, machine: Machine, node: Node | None, *, surge: bool, etcd_data: str
     ) -> None:
         """Record a new replacement. It supersedes a failed one whose successor is `machine`."""
+        surge = surge and not blocks_join(self._ctx.state, machine.name)
 
         def add(progress: GroupProgress) -> GroupProgress:
             failed = [r for r in progress.replacements if r.failed and r.successor == machine.id]

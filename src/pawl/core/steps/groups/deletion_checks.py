@@ -14,18 +14,37 @@ from pawl.core.model.findings import Code
 from pawl.core.rules import health
 from pawl.core.rules.deletions import runs_no_etcd, unknown_etcd_location
 from pawl.core.steps import control_plane_checks, node_checks
+from pawl.core.steps.groups import membership
 from pawl.core.steps.groups.control import GroupControl, observe_cluster
 from pawl.core.steps.groups.successor import unhealthy_reason
 
 
 def machine_conditions(ctx: Context, action: ReplaceMachine, control: GroupControl) -> list[Check]:
     """Return the conditions for deleting the existing machine that `control` has recorded."""
+    conditions = _service_conditions(ctx, action, control)
+    if membership.is_stacked(ctx, action.role):
+        return [*conditions, partial(membership.has_no_member, ctx, control)]
+    return conditions
+
+
+def member_conditions(
+    ctx: Context, action: ReplaceMachine, control: GroupControl, member_id: str
+) -> list[Check]:
+    """Return the conditions for removing that machine's stacked etcd member, which also ends its
+    API server."""
+    conditions = _service_conditions(ctx, action, control)
+    return [*conditions, partial(membership.can_remove, ctx, control, member_id)]
+
+
+def _service_conditions(ctx: Context, action: ReplaceMachine, control: GroupControl) -> list[Check]:
     conditions: list[Check] = [control.is_authorized, partial(_is_empty, ctx, action, control)]
     if action.node:
         conditions.append(partial(node_checks.has_no_local_data, ctx, action.node))
     if action.role == "etcd":
         return [*conditions, *control_plane_checks.stop_conditions(ctx, action.host, ["etcd"])]
-    conditions += [partial(has_no_member, ctx, action), partial(_has_successor, ctx, control)]
+    if not membership.is_stacked(ctx, action.role):
+        conditions.append(partial(has_no_member, ctx, action))
+    conditions.append(partial(_has_successor, ctx, control))
     if action.role == "control-plane":
         conditions.append(partial(_keeps_api, ctx, action, control))
     return conditions

@@ -4,7 +4,8 @@
     without:       take the old machine out of service, delete it, verify
 
 The Lease records the progress, so any pawl process can continue after any change. A replacement can
-be reverted until its record is marked as `retiring`.
+be reverted until its record is marked as `retiring`. The removal of a stacked etcd member is the
+first part of the deletion.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from msgspec.structs import replace
 from pawl.core.engine import gate
 from pawl.core.engine.concurrent import with_background_task
 from pawl.core.engine.context import Context, Interrupted
-from pawl.core.model.actions import ReplaceMachine
+from pawl.core.model.actions import ReplaceMachine, VerifyGroup
 from pawl.core.model.actions.groups import SUCCESSORS
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
 from pawl.core.model.conditions import HOLDS
@@ -29,7 +30,7 @@ from pawl.core.rules import zone_balance
 from pawl.core.steps import nodes
 from pawl.core.steps.cordons import NodeQuarantined, set_scale_down
 from pawl.core.steps.daemonsets import record_daemonsets
-from pawl.core.steps.groups import balancers, ownership, retirement, successor, template
+from pawl.core.steps.groups import balancers, membership, ownership, retirement, successor, template
 from pawl.core.steps.groups.control import GroupControl, observe_cluster, polled_nodes
 from pawl.core.steps.groups.successor import POLL_SECONDS, BadMachine
 
@@ -44,6 +45,8 @@ class MachineReplacement:
 
     def __init__(self, ctx: Context, action: ReplaceMachine, control: GroupControl) -> None:
         self._step_ctx, self._control, self._planned = ctx, control, action
+        if action.target and isinstance(ctx.step.action, VerifyGroup):
+            self._planned = replace(action, etcd=ctx.step.action.etcd)
         self._follow_record()
 
     def _follow_record(self) -> None:
@@ -203,6 +206,8 @@ class MachineReplacement:
             remedy = "Fix the template" if action.canary else "Fix the cause"
         else:
             await control.update(failed=True)
+            if membership.is_stacked(self._ctx, action.role):
+                await membership.remove_abandoned(self._ctx, control, control.record.successor)
             outcome = "The old machine is gone, and pawl replaces no other machine."
             remedy = "Fix the template"
             if action.role == "etcd":
@@ -220,6 +225,8 @@ class MachineReplacement:
         ctx, control = self._ctx, self._control
         await retirement.return_to_service(ctx, self._action, control)
         await untaint_group(ctx, control)
+        if membership.is_stacked(ctx, self._action.role):
+            await membership.remove_abandoned(ctx, control)
         await self._remove_surplus(has_failed=has_failed)
 
     async def _remove_surplus(self, *, has_failed: bool = False) -> None:
@@ -256,6 +263,8 @@ async def discard(ctx: Context, action: ReplaceMachine, control: GroupControl) -
     node = (await observe_cluster(ctx)).node_on(new.name)
     action = replace(action, machine=new.id, host=new.name, node=node.name if node else "")
     ctx = ctx.for_action(action)
+    if membership.is_stacked(ctx, action.role):
+        membership.note_joining(ctx, new)
     try:
         if await retirement.is_active(control):
             await retirement.drain_node(ctx, action, has_served=False)

@@ -25,13 +25,14 @@ from pawl.core.steps import api_server, etcd_health, nodes
 from pawl.core.steps.controllers import release_lease
 from pawl.core.steps.cordons import uncordon
 from pawl.core.steps.drain_checks import pass_checks
-from pawl.core.steps.groups import balancers
+from pawl.core.steps.groups import balancers, membership
 from pawl.core.steps.groups.control import GroupControl, observe_cluster, polled_nodes
 from pawl.core.steps.groups.deletion_checks import (
     existing_hosts,
     is_orphan,
     is_unused,
     machine_conditions,
+    member_conditions,
 )
 from pawl.core.steps.groups.successor import POLL_SECONDS, unhealthy_reason
 from pawl.core.steps.node_checks import DRAINED, has_no_local_data, has_no_pods
@@ -68,6 +69,8 @@ async def drain_node(ctx: Context, action: ReplaceMachine, *, has_served: bool =
 
 async def leave_service(ctx: Context, action: ReplaceMachine, control: GroupControl) -> None:
     """Move the machine's remaining traffic or its etcd leadership elsewhere."""
+    if membership.is_stacked(ctx, action.role):
+        await membership.prepare_removal(ctx, control)
     if ctx.plan.is_repair and outages.is_machine_down(await ctx.observe(), action.host):
         return
     if action.role == "etcd":
@@ -142,22 +145,29 @@ async def delete(ctx: Context, action: ReplaceMachine, control: GroupControl) ->
         interruptible=True,
         nodes=polled_nodes(action.role),
     )
+    if membership.is_stacked(ctx, action.role):  # The machine may have outlived pawl's removal.
+        await membership.remove_abandoned(ctx, control)
     await balancers.wait_until_released(ctx, control)
     if action.role == "control-plane" and not control.record.machine.keeps_name:
         for name in CONTROLLERS:  # The other instances need not wait for the Lease to expire.
             await release_lease(ctx, name, control.record.node or action.host)
-    await remove_leftovers(ctx, control, control.record.node, control.record.backend)
+    # A machine that vanished before its deletion has no recorded backend.
+    await remove_leftovers(ctx, control, control.record.node, control.record.backend or action.host)
 
 
 @asynccontextmanager
 async def _deletion(
     ctx: Context, action: ReplaceMachine, control: GroupControl
 ) -> AsyncIterator[None]:
-    """Record the deletion in the Lease, and pass the gate. A refusal withdraws the record."""
+    """Record the deletion in the Lease, and pass the gate. A refusal withdraws the record, unless
+    the machine's stacked etcd member may already have been removed."""
     before, is_permitted = control.record, False
     conditions = machine_conditions(ctx, action, control)
-    if (await control.describe()).balancers:
-        conditions.append(partial(balancers.has_left, ctx, control))
+    has_balancers = (await control.describe()).balancers
+    has_left: list[gate.Check] = (
+        [partial(balancers.has_left, ctx, control)] if has_balancers else []
+    )
+    conditions += has_left
     if before.machine.keeps_name and not await is_active(control):
         conditions = [control.is_authorized]  # The driver only completes the replacement.
     if not before.retiring:
@@ -172,6 +182,13 @@ async def _deletion(
             backend=entry.name if entry else "",
         )
     try:
+        is_stacked = membership.is_stacked(ctx, action.role)
+        if is_stacked and (member := await membership.recorded_member(ctx, control)):
+            checks = [*has_left, *member_conditions(ctx, action, control, member.member_id)]
+            if not before.retiring:
+                checks.insert(0, partial(membership.is_approved, ctx, member.member_id))
+            async with membership.removal(ctx, member, checks):
+                is_permitted = True
         async with gate.destructive(ctx, "retire-machine", action.host, conditions, on_host=False):
             is_permitted = True
             yield

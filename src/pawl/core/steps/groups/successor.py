@@ -22,7 +22,7 @@ from pawl.core.rules import health, skew
 from pawl.core.steps import api_server, etcd_health
 from pawl.core.steps.cordons import set_scale_down, uncordon
 from pawl.core.steps.daemonsets import require_same_daemonsets, wait_for_daemonsets
-from pawl.core.steps.groups import balancers
+from pawl.core.steps.groups import balancers, membership
 from pawl.core.steps.groups.control import GroupControl, polled_nodes
 from pawl.core.steps.groups.etcd_disk import DiskCheck
 from pawl.core.steps.pod_network import require_pod_network
@@ -49,6 +49,8 @@ def unhealthy_reason(role: GroupRole, host: str, state: ClusterState) -> str | N
         return health.unready_reason(host, "etcd", "", state)
     node = state.node_on(host)
     if role == "control-plane":
+        if reason := _member_blocker(host, state):
+            return reason
         version = machines.running_version(state, role, host)
         if reason := api_server.unready_reason(host, version, "", state):
             return reason
@@ -68,6 +70,18 @@ def unhealthy_reason(role: GroupRole, host: str, state: ClusterState) -> str | N
     return None if node.ready else f"node {node.name} is not Ready."
 
 
+def _member_blocker(host: str, state: ClusterState) -> str | None:
+    """Return why a control plane machine with stacked etcd has no healthy voter, or None."""
+    if not machines.has_stacked_etcd(state):
+        return None
+    member = state.member(host)
+    if member is None:
+        return f"machine {host} has no etcd member."
+    if member.learner:
+        return f"etcd member {host} is still a learner."
+    return health.unready_reason(host, "etcd", "", state)
+
+
 def _mismatch(action: ReplaceMachine, new: Machine, state: ClusterState) -> str | None:
     """Return how a new machine differs from the plan, or None. An empty target accepts it."""
     host, node = new.name, state.node_on(new.name)
@@ -81,6 +95,9 @@ def _mismatch(action: ReplaceMachine, new: Machine, state: ClusterState) -> str 
     for component, version in versions.items():
         if version and action.target and not machines.is_release(version, action.target):
             return f"{component} on the new machine {host} runs {version}, not {action.target}."
+    etcd = machines.running_version(state, "etcd", host)
+    if action.etcd and etcd and not machines.is_release(etcd, action.etcd.target):
+        return f"etcd on the new machine {host} runs {etcd}, not {action.etcd.target}."
     if action.target and new.outdated:
         return f"the new machine {host} was not created from the current template."
     return None
@@ -124,6 +141,8 @@ async def wait_until_healthy(
     while True:
         ctx.safe_point()
         new = await control.successor()
+        if membership.is_stacked(ctx, action.role):
+            await membership.clear_way(ctx, control, new)
         # The gate lists the nodes before the old machine is deleted.
         state = await ctx.observe(nodes=polled_nodes(action.role))
         reason: str | None = f"group {action.group} has not launched a new machine."
@@ -178,9 +197,9 @@ def check_inheritance(ctx: Context, record: Replacement, node: Node) -> str:
 
 
 async def enter_service(ctx: Context, action: GroupAction, new: Machine) -> None:
-    """Wait until a new etcd member has caught up, or add a new API server to the load balancer."""
+    """Wait until a new etcd member has caught up, and add a new API server to the load balancer."""
     role = action.role
-    if role == "etcd":
+    if role == "etcd" or membership.is_stacked(ctx, role):
         await etcd_health.wait_until_caught_up(ctx, new.name)
     if role == "control-plane":
         balancer = ctx.ports.balancer

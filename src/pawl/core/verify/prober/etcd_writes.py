@@ -81,6 +81,12 @@ class Writer:
         self._lease = ""
         self._since_lease = self._since_write = _Stopwatch()
 
+    def use(self, endpoints: Sequence[Gateway]) -> None:
+        """Change the endpoints, and keep the connections to those that stay."""
+        new = {gateway.endpoint: gateway for gateway in endpoints}
+        kept = [gateway for gateway in self._endpoints if new.pop(gateway.endpoint, None)]
+        self._endpoints = deque([*kept, *new.values()])
+
     @property
     def may_have_expired(self) -> bool:
         return self._since_write.seconds > self._lease_seconds * 2 / 3
@@ -192,6 +198,11 @@ class WriteProbe:
                 await asyncio.sleep(POLL_SECONDS)
                 if was_writing and not throttle.may_write:
                     await self.read_back()
+
+    def follow_members(self) -> None:
+        """Make the writers use the endpoints that `make_gateways` now returns."""
+        for writer in self._writers:
+            writer.use(self._make_gateways())
 
     async def write(self) -> None:
         """Send and record one write, unless all writers are waiting for a response."""

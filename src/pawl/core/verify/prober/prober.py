@@ -25,8 +25,9 @@ from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.probe_records import ENDPOINT_PROBE, Note, Started, Stopped
+from pawl.core.model.settings.access import EtcdAddress
 from pawl.core.model.settings.config import Config
-from pawl.core.verify.prober import api, etcd, services
+from pawl.core.verify.prober import api, etcd, services, stacked_members
 from pawl.core.verify.prober.access import ApiAccess
 from pawl.core.verify.prober.apiclient import ApiClient, Pool
 from pawl.core.verify.prober.control import ControlProbe
@@ -35,6 +36,7 @@ from pawl.core.verify.prober.etcdclient import Gateway
 from pawl.core.verify.prober.own_failures import Denials
 from pawl.core.verify.prober.pacing import every, restart_on_error
 from pawl.core.verify.prober.sink import Sink
+from pawl.core.verify.prober.stacked_members import StackedMembers
 from pawl.core.verify.prober.takeover import wait_for_takeover
 from pawl.core.verify.prober.throttle import LOAD_FILE, Throttle
 from pawl.core.verify.prober.transport import Tunnel
@@ -93,6 +95,9 @@ class Prober:
         assert etcd is not None  # Otherwise, there are no members.
         return etcd_context(Path(etcd.ca), Path(etcd.cert), Path(etcd.key))
 
+    def _connect(self, address: str) -> Gateway:
+        return Gateway(address, self._config.etcd_port, self._etcd_context, self._tunnel)
+
     def _gateways(self) -> list[Gateway]:
         return [
             Gateway(m.address, m.port, self._etcd_context, self._tunnel) for m in self._etcd_hosts
@@ -106,6 +111,12 @@ class Prober:
         """Probe until `stop` is called or `max_hours` elapse, then verify the writes and clean
         up."""
         p = self._config.probes
+        new_pool, reused_pool, helper_pool = self._pools
+        helper = ApiClient(helper_pool, "api prober", fresh=False, deadline=self._deadline)
+        stacked = StackedMembers(helper, self._config.etcd_port, self._connect)
+        if self._config.has_joining_members:
+            self._etcd_hosts = await stacked.read()
+            self._throttle.expect(member.name for member in self._etcd_hosts)
         writes = p.etcd_writes_per_second if self._etcd_hosts else 0.0
         probes = {
             "api new": p.api_per_second,
@@ -126,10 +137,8 @@ class Prober:
         )
         self._sink.flush()
         watchers = [self._supervise("evidence", self._stop_if_abandoned)]
-        new_pool, reused_pool, helper_pool = self._pools
         fresh = ApiClient(new_pool, "api new", fresh=True, deadline=self._deadline)
         reused = ApiClient(reused_pool, "api reused", fresh=False, deadline=self._deadline)
-        helper = ApiClient(helper_pool, "api prober", fresh=False, deadline=self._deadline)
         namespace = api.ProbeNamespace(helper, self._throttle)
         ledger = api.WatchTracker(self._sink, self._name)
         watch = api.Watch(reused_pool, self._sink, ledger, helper)
@@ -149,9 +158,10 @@ class Prober:
         probes_running = [self._supervise("api", namespace.run)]
         if any(s.node_port for s in p.services):
             watchers.append(self._supervise("nodes", nodes.run))
-        for host, gateway in zip(self._etcd_hosts, self._gateways(), strict=True):
-            member = etcd.MemberWatch(host.name, gateway, self._sink, self._throttle, writes)
-            watchers.append(self._supervise(f"member {host.name}", member.run))
+        if self._config.has_joining_members and self._etcd_hosts:
+            watchers.append(self._supervise("etcd", partial(self._follow, stacked, writers)))
+        else:
+            watchers += map(self._watch_member, self._etcd_hosts)
         try:
             await asyncio.wait_for(watch.ready.wait(), self._deadline)
         except TimeoutError:
@@ -176,6 +186,27 @@ class Prober:
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._stop.wait(), p.max_hours * 3600)
         await self._shut_down(probes_running, watchers, ledger, writers, helper)
+
+    def _watch_member(self, host: EtcdAddress) -> asyncio.Task[None]:
+        gateway = Gateway(host.address, host.port, self._etcd_context, self._tunnel)
+        rate = self._config.probes.etcd_writes_per_second
+        member = etcd.MemberWatch(host.name, gateway, self._sink, self._throttle, rate)
+        return self._supervise(f"member {host.name}", member.run)
+
+    async def _follow(self, stacked: StackedMembers, writers: WriteProbe) -> None:
+        """Watch and write to the members of stacked etcd, which change with each replacement."""
+        watches: dict[EtcdAddress, asyncio.Task[None]] = {}
+        try:
+            while True:
+                for host in watches.keys() - self._etcd_hosts:
+                    await _cancel([watches.pop(host)])
+                    self._throttle.record_quota_usage(host.name, 0.0)
+                watches |= {h: self._watch_member(h) for h in self._etcd_hosts if h not in watches}
+                await asyncio.sleep(stacked_members.POLL_SECONDS)
+                self._etcd_hosts = await stacked.read() or self._etcd_hosts
+                writers.follow_members()
+        finally:
+            await _cancel(list(watches.values()))
 
     async def _probe_endpoint(self) -> None:
         """Read from `api.endpoint` without failover, as kubectl does."""

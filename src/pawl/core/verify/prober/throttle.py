@@ -50,6 +50,10 @@ class Throttle:
     def may_write(self) -> bool:
         return self.is_ready and not (self._paused or self._near_quota)
 
+    def expect(self, members: Iterable[str]) -> None:
+        """Add members that must be polled before the first write."""
+        self._members.update(members)
+
     def interval(self, per_second: float) -> float:
         """Return the current seconds between the requests of a probe with this full rate."""
         is_full = self._load is Load.FULL

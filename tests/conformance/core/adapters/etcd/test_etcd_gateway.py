@@ -9,6 +9,7 @@ import stat
 import tempfile
 import time
 from collections.abc import AsyncIterator, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -18,7 +19,7 @@ from pawl.check.adapters.scan import storage_versions
 from pawl.check.scan.facts import ScannedCount, UnavailableSource, UnreadableObjects
 from pawl.check.scan.storage_versions import AtRiskResource
 from pawl.core.adapters.etcd import EtcdReader, Gateway, GatewayEtcd
-from pawl.core.adapters.etcd.gateway import Range, RangePage
+from pawl.core.adapters.etcd.gateway import EtcdRefused, Range, RangePage
 from pawl.core.adapters.etcd.snapshot import verified_checksum
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import EtcdMember
@@ -26,6 +27,7 @@ from pawl.core.model.settings.access import EtcdConfig
 from support.binaries import binaries
 from support.etcd_cluster import HOSTS, Cluster
 from support.pki import Authority
+from support.ports import free_port
 
 pytestmark = pytest.mark.anyio
 
@@ -99,6 +101,25 @@ async def test_only_the_leader_can_transfer_leadership(
         await port.move_leader(old, new, 5)
     with pytest.raises(StepFailed, match="not a member"):
         await port.move_leader(new, "etcd-9", 5)
+
+
+async def test_member_that_never_started_is_listed_and_can_be_removed_twice(
+    gateway: Gateway, cluster: Cluster, port: GatewayEtcd
+) -> None:
+    learner = {"peerURLs": [f"https://127.0.0.1:{free_port()}"], "isLearner": True}
+    end = time.monotonic() + 30
+    while len(found := await members(gateway, cluster)) == len(HOSTS):
+        assert time.monotonic() < end
+        with suppress(EtcdRefused):  # The members must have been connected for five seconds.
+            await gateway.call(found[0].client_url, "cluster/member/add", learner, Range)
+        await asyncio.sleep(0.5)
+    added = next(m for m in found if m.learner)
+    assert (added.healthy, list(added.peer_urls)) == (False, learner["peerURLs"])
+
+    await port.remove_member("etcd-1", added.member_id)
+    await port.remove_member("etcd-1", added.member_id)
+
+    assert {m.host for m in await members(gateway, cluster)} == set(HOSTS)
 
 
 async def test_snapshot_is_complete_and_private(port: GatewayEtcd, tmp_path: Path) -> None:

@@ -315,3 +315,24 @@ async def test_each_changed_field_is_kept_or_announced(node: Node, part: int) ->
                     lookup(after[subject], path[:-1]) or ()
                 )
                 assert is_kept or is_still_removed, (subject, path)
+
+
+@pytest.mark.parametrize("has_kubeadm", [True, False])
+async def test_objects_are_prepared_for_a_join_without_ssh(node: Node, has_kubeadm: bool) -> None:
+    await node.init(OLD)
+    await node.stage(NEW)
+    if has_kubeadm:
+        node.cache[NEW] = node.directory / f"opt/kubelet/{NEW}/kubeadm"
+    node.staged.clear()
+
+    updates = await node.preview(NEW, *upgrade_steps(NEW, host=""), ssh=False)
+    for update in updates:
+        await node.kubeadm.write(update)
+        assert await node.kubeadm.differences(update) == []
+
+    assert (
+        f"kubernetesVersion: v{NEW}" in (await node.data("kubeadm-config"))["ClusterConfiguration"]
+    )
+    assert main_container(await node.get(KUBE_PROXY))["image"].endswith(f":v{NEW}")
+    binding = await node.get("ClusterRoleBinding/kubeadm:apiserver-kubelet-client")
+    assert binding["roleRef"]["name"] == "system:kubelet-api-admin"
