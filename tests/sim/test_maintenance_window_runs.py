@@ -7,9 +7,10 @@ from msgspec.structs import replace
 
 from pawl.app.operator_commands import approve, run_now
 from pawl.app.planning.plan import plan
+from pawl.app.reporting.cluster_facts import cluster_facts
+from pawl.app.reporting.journal_summary import JournalSummary
 from pawl.app.reporting.report import report_on
 from pawl.app.run import abort, resume, run
-from pawl.app.runs.launch import has_live_runner
 from pawl.app.runs.selection import run_reference
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.run_journal import read_run_state
@@ -181,6 +182,12 @@ async def test_polling_a_waiting_run_adds_no_journal_events() -> None:
     assert session.journal.events(RUN) == before
 
 
+def runner_of(session: SimSession) -> str:
+    summary = JournalSummary(session.journal)
+    summary.read()
+    return cluster_facts(session, summary, session.clock.now()).runner.presence
+
+
 @virtual
 async def test_runner_that_waits_for_the_next_window_is_reported_as_live() -> None:
     """Regression test: the web UI reported no runner even while a process was waiting."""
@@ -188,7 +195,7 @@ async def test_runner_that_waits_for_the_next_window_is_reported_as_live() -> No
     await stopped_by_its_window(session)
     for wait in (False, True):  # from cron, then from an interactive shell
         await run(session, RUN, wait=wait)
-        assert has_live_runner(session.lock, RUN) == wait
+        assert runner_of(session) == ("waiting" if wait else "expected")
 
 
 @virtual
@@ -201,7 +208,7 @@ async def test_run_resumed_outside_a_window_waits_for_the_next_one() -> None:
     session.journal.append(RunEnded(outcome="failed", **failed))
     assert (await resume(session, RUN, by="ana")).until == EPOCH + 2 * HOUR
     assert read_run_state(session.journal, RUN).outcome == "waiting"
-    assert has_live_runner(session.lock, RUN)
+    assert runner_of(session) == "waiting"
 
 
 @virtual

@@ -80,7 +80,7 @@ async def test_paused_run_resumes_and_reports_its_progress() -> None:
     stopped = await run_until_paused(session)
     assert stopped.ended
     assert stopped.ended.outcome == "paused"
-    assert stopped.ended.why.startswith("Paused by ana: lunch.")
+    assert stopped.ended.why.startswith("Paused by ana: lunch")
     result = await resume(session, by="ana", progress=recorder)
     assert result.done
     assert recorder.results == [replace(result, report=None)]  # The report follows the run.

@@ -9,12 +9,12 @@ from typing import NamedTuple
 
 import pytest
 
-from pawl.app.reporting.journal_summary import JournalSummary
+from pawl.app.reporting.cluster_facts import read_status
 from pawl.app.runs.earlier_runs import unaccepted_failure
 from pawl.app.simulated.simulation import IN_MEMORY_WORLD
 from pawl.app.wiring import open_session
-from pawl.core.decision.cluster_status import status_after_run
 from pawl.core.decision.run_notifications import alert_for
+from pawl.core.engine.run_journal import read_run_state
 from pawl.simulator.kubernetes.pods import Deployment
 from support.sampling import sampled
 from support.sim.drill import API, NEW, Drill
@@ -150,12 +150,10 @@ async def assert_all_agree(case: Case) -> None:
     IN_MEMORY_WORLD.set(drill.world)
     async with open_session(config, offline=True) as session:
         assert bool(unaccepted_failure(session)) == bool(case.code)  # A repeated GitOps job.
-        journal = JournalSummary(session.journal)
-        journal.read()
-    status = status_after_run(journal.view)
-    alert = alert_for(status, journal.view)
+        status = read_status(session)
+        alert = alert_for(status, read_run_state(session.journal, status.run))
     assert alert
-    assert status.why.startswith(summary)
+    assert status.why.replace("\n", " ").startswith(summary)
     assert (status.kind == "problems") == ("problems" in alert.status) == bool(case.code)
     assert await drill.pawl(f"{case.command} --yes", case.workstation) == case.code
     if case.command == UPGRADE:  # The recheck in deploy/argo/upgrade.yaml.

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+import lzma
+import os
 import re
 import socket
+import sqlite3
 import time
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -23,11 +26,13 @@ from pawl.core.adapters.config import load_config
 from pawl.core.adapters.store import FileLock, SqliteJournal
 from pawl.core.decision.cluster_status import ClusterStatus
 from pawl.core.engine.identity import holder_identity
+from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.events import (
     Approved,
     Paused,
     RunEnded,
     RunStarted,
+    StartRequested,
     StepDone,
     StepStarted,
     Waiting,
@@ -42,8 +47,10 @@ from pawl.web.served_clusters import load_served_clusters
 from pawl.web.server import application
 from pawl.web.tracked_cluster import TrackedCluster
 from support.cluster_states import cluster, config
+from support.paths import TESTS
 
 TARGET = Target(kubernetes="1.37.0", etcd="3.6.14")
+RECORDED = TESTS / "web" / "recorded"
 
 
 @cache
@@ -157,6 +164,19 @@ class Site:
                 self.journal.append(StepDone(at=at + 15.0, step=step.id, **stamp))
         return self
 
+    def with_waiting_process(self, holder: str = "", **fields: Any) -> Site:
+        """Record that a process, by default a live one, waits to start or continue the run."""
+        request = StartRequested(
+            at=time.time(),
+            run="",
+            digest=self.plan.digest,
+            holder=holder or holder_identity(),
+            after_epoch=read_run_state(self.journal, self.run).epoch,
+            **fields,
+        )
+        self.journal.append(request)
+        return self
+
     def with_wait_reason(self, why: str) -> Site:
         """Record that the current step is waiting for the given reason."""
         self.journal.append(Waiting(at=time.time(), run=self.run, step="x", why=why))
@@ -187,6 +207,28 @@ class Site:
         (folder / "probe-20270101T000000Z.ndjson").write_bytes(lines)
         return self
 
+    def with_recorded_upgrade(self) -> Site:
+        """Add the plan, the journal and the prober's output of a real upgrade of a test cluster.
+
+        It went from 1.33 to 1.34 with kubeadm, and was killed and resumed once. The recording omits
+        the observed cluster states, and has generic names for the workstation and the user.
+        """
+        files = {f.stem: lzma.decompress(f.read_bytes()) for f in RECORDED.glob("*.xz")}
+        plan, events = files.pop("plan.json").decode(), files.pop("events.ndjson").decode()
+        # The stored text is inserted as it is, so that it also opens after a change of the format.
+        with closing(sqlite3.connect(self.state / "journal.db")) as db, db:
+            digest = json.loads(plan)["digest"]
+            db.execute("INSERT INTO plans (digest, body) VALUES (?, ?)", (digest, plan))
+            for body in events.splitlines():
+                event = json.loads(body)
+                row = event["run"], event["at"], body
+                db.execute("INSERT INTO events (run, at, body) VALUES (?, ?, ?)", row)
+        (self.state / "probes").mkdir()
+        for name, content in files.items():
+            (self.state / "probes" / name).write_bytes(content)
+        self.plan, (self.run,) = self.journal.plan(digest, past=True), self.journal.runs()
+        return self
+
     def with_completed_run(self) -> Site:
         self.planned().approved().with_started_run(len(self.plan.steps), alive=False)
         return self.ended("done", "All done.")
@@ -214,8 +256,10 @@ class RecordingLauncher(Launcher):
         super().__init__()
         self.runs: list[str] = []
 
-    def run(self, config: Path, state_dir: Path, plan_or_run: str) -> None:
-        self.runs.append(plan_or_run)
+    def spawn(self, arguments: list[str], log: Path) -> int:
+        """Record the run, and return the ID of a process that stays alive."""
+        self.runs.append(arguments[1])
+        return os.getppid()
 
 
 def make_board(at: Path, page: Mapping[str, object] | None = None) -> Dashboard:

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
+from typing import get_args
 
 import anyio
 import pytest
 from msgspec.structs import replace
 
-from pawl.core.decision.cluster_status import status_of_plan
+from pawl.core.decision.cluster_status import Action
 from pawl.core.model.run_state import RunState, StepState
-from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.scheduling.forecast import Forecast
-from pawl.web.available_actions import ActionContext, action_buttons, describe_approval
+from pawl.web.available_actions import ActionContext, action_button
 from support.sites import (
     RecordingLauncher,
     Site,
@@ -24,6 +24,7 @@ from support.sites import (
 NOW = 1_800_000_000.0  # Fri 15 January 2027, 08:00 UTC
 LATER = Forecast(starts_at=NOW + 86_400.0, ends_at=NOW + 90_000.0)
 HOUR = 3600.0
+SOON = Forecast(starts_at=NOW, ends_at=NOW + HOUR)
 PLAN = healthy_cluster_plan()
 FIRST, SECOND = (s.id for s in PLAN.steps[:2])
 APPROVED = RunState(approvals=((PLAN.digest, "plan"),))
@@ -35,73 +36,42 @@ STARTED = replace(
 )
 
 
-def action_context(view: RunState, *, alive: bool = False, **more: object) -> ActionContext:
-    status = status_of_plan(PLAN, view, NOW, PolicyConfig(), alive=alive or bool(view.outcome))
-    given: dict[str, object] = {
-        "forecast": Forecast(starts_at=NOW, ends_at=NOW + HOUR),
-        "alive": alive,
-        **more,
-    }
-    return ActionContext(plan=PLAN, view=view, status=status, now=NOW, **given)  # type: ignore[arg-type]
+def action_context(view: RunState, forecast: Forecast = SOON) -> ActionContext:
+    return ActionContext(plan=PLAN, view=view, now=NOW, forecast=forecast)
 
 
 @pytest.mark.parametrize(
-    ("of", "orders", "expected"),
+    ("action", "context", "expected"),
     [
-        (action_context(RunState()), [], ""),
-        (action_context(APPROVED), ["run"], "The run starts immediately, done by about 09:00 UTC."),
+        ("run", action_context(APPROVED), "The run starts immediately, done by about 09:00 UTC."),
+        ("run", action_context(APPROVED, LATER), "starts Sat 08:00 UTC, done by"),
+        ("run-now", action_context(APPROVED, LATER), "The run starts immediately"),
         (
-            action_context(APPROVED, forecast=LATER),
-            ["run", "run-now"],
-            "starts Sat 08:00 UTC, done by",
-        ),
-        (action_context(APPROVED, launched=True), [], ""),
-        (action_context(STARTED, alive=True), ["pause", "abort"], f"pawl finishes {SECOND} first"),
-        (action_context(STARTED), ["run", "abort"], "No process is running yet."),
-        (
-            action_context(replace(STARTED, outcome="failed", outcome_why="The disk is full.")),
-            ["resume", "abort"],
-            f"resumes with {SECOND}, after 1 of {len(PLAN.steps)} steps",
-        ),
-        (
-            action_context(replace(STARTED, outcome="interrupted", outcome_why="Ctrl-C.")),
-            ["run", "abort"],
-            "No process is running yet.",
-        ),
-        (
-            action_context(replace(STARTED, paused="Lunch.", paused_by="ana"), alive=True),
-            ["resume", "abort"],
-            "after 1 of",
-        ),
-        (
-            action_context(replace(STARTED, outcome="waiting"), forecast=LATER),
-            ["run-now", "abort"],  # A process is already waiting.
-            "The run starts immediately",
-        ),
-        (
-            action_context(replace(STARTED, paused="Lunch.", paused_by="ana"), forecast=LATER),
-            ["resume", "abort"],  # "Run now" does not resume a paused run.
-            "after 1 of",
-        ),
-        (
-            action_context(replace(STARTED, aborted="No.", aborted_by="ana"), forecast=LATER),
-            ["run", "abort"],  # Maintenance windows do not delay an abort.
-            "No process is running yet.",
+            "resume",
+            action_context(replace(STARTED, outcome="failed")),
+            f'Fix the cause first. The run resumes with "{PLAN.title_of(SECOND)}", after 1 of',
         ),
     ],
 )
-def test_available_actions_describe_their_effect(
-    of: ActionContext, orders: list[str], expected: str
+def test_actions_describe_their_effect(
+    action: Action, context: ActionContext, expected: str
 ) -> None:
-    found = action_buttons(of)
-    assert [o.action for o in found] == orders
-    assert expected in (found[0].description if found else "")
+    assert expected in action_button(action, context).description
 
 
-def test_approval_describes_what_it_starts() -> None:
-    waiting = describe_approval(action_context(RunState(), launched=True))
-    assert "is waiting for this approval. The run starts immediately" in waiting
-    assert "Approving does not start the run" in describe_approval(action_context(RunState()))
+@pytest.mark.parametrize("action", get_args(Action))
+def test_description_does_not_grow_with_the_cluster(action: Action) -> None:
+    busy = replace(STARTED, steps={s.id: StepState(id=s.id, running=True) for s in PLAN.steps})
+    assert len(action_button(action, action_context(busy)).description) < 200
+
+
+@pytest.mark.anyio
+async def test_approval_describes_what_it_starts(tmp_path: Path) -> None:
+    site = Site(tmp_path, "shop").planned()
+    for expected in ("Approving does not start the run", "this approval. The run starts imm"):
+        async with signed_in_client(tmp_path, RecordingLauncher()) as client:
+            assert expected in (await client.get(f"/cluster/shop/plan/{site.plan.digest}")).text
+        site.with_waiting_process()
 
 
 def test_approver_sees_when_the_window_closes() -> None:
@@ -110,10 +80,10 @@ def test_approver_sees_when_the_window_closes() -> None:
     late = replace(
         fits, window_end=NOW + HOUR / 2, resumes_at=NOW + 24 * HOUR, ends_at=NOW + 25 * HOUR
     )
-    assert action_context(STARTED, alive=True, forecast=fits).timing == (
+    assert action_context(STARTED, fits).timing == (
         "resumes immediately, done by about 09:00 UTC; it must stop by 10:00 UTC"
     )
-    assert action_context(STARTED, alive=True, forecast=late).timing == (
+    assert action_context(STARTED, late).timing == (
         "resumes immediately, must stop by 08:30 UTC, resumes Sat 08:00 UTC, "
         "and is done by about Sat 09:00 UTC"
     )

@@ -49,7 +49,7 @@ def _sites(at: Path) -> dict[str, Site]:
     crm = Site(at, "prod-crm-2").with_workers(60).planned().approved("plan", *POINTS_OF_NO_RETURN)
     crm.with_started_run(crm.steps_before("upgrade/worker-38"), ago=4200.0)
     crm.with_wait_reason("Draining worker-38: 12 of 31 pods moved.")
-    waits = Site(at, "prod-bi-1", june).planned().approved()
+    waits = Site(at, "prod-bi-1", june).planned().approved().with_waiting_process()
     others = [Site(at, "dev-1").with_completed_run(), Site(at, "dev-2").with_completed_run()]
     return {s.name: s for s in (pays, geo, crm, waits, *others)}
 
@@ -133,7 +133,7 @@ def test_plan_can_be_approved_without_javascript(web_ui: WebUi) -> None:
             browser.click(".approval .button")
             browser.type("#approval [name=reason]", "CHG-4711")
             browser.click("#approval button")
-            browser.until("Ready to start")
+            browser.until("nobody has started it")
         finally:
             browser.close()
     assert read_run_state(pays.journal, "").approved(pays.plan.digest, "plan")

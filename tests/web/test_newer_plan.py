@@ -65,10 +65,10 @@ def test_newer_plan_is_shown_and_approved_in_the_web_ui(tmp_path: Path) -> None:
             assert (await client.post("/cluster/dev-1/approve", data=form)).status_code == 403
         async with signed_in_client(tmp_path, launcher) as client:
             shown = (await client.get(place)).text
-            assert f"replaces the approved plan {site.plan.digest[:8]}" in shown
+            assert f"replaces plan {site.plan.digest[:8]}" in shown
             assert (await client.post("/cluster/dev-1/approve", data=form)).status_code == 303
             now = (await client.get("/cluster/dev-1")).text
-            assert f"pawl run --config {site.file} {other.digest[:12]}" in now
+            assert f'name="plan" value="{other.digest}"' in now
             assert "newer plan" not in now
 
     anyio.run(run)

@@ -19,11 +19,12 @@ from zoneinfo import ZoneInfo
 import anyio
 import httpx2
 import pytest
+from anyio import to_thread
 from msgspec.structs import replace
 
 from pawl.app.operator_commands import record_plan_author
 from pawl.app.reporting.report import record_verdict
-from pawl.app.runs.launch import LAUNCH_FILE, Launcher
+from pawl.app.runs.launch import Launcher
 from pawl.app.wiring import open_session
 from pawl.core.adapters.store import SqliteJournal
 from pawl.core.engine.identity import holder_identity
@@ -37,9 +38,9 @@ from pawl.core.model.events import (
     RunStarted,
 )
 from pawl.core.model.outages import Outage, Regression
-from pawl.web import pages
 from pawl.web.dashboard import Dashboard
 from pawl.web.dashboard_cluster import DashboardCluster
+from pawl.web.overview_page import ClusterFilter, overview_page
 from pawl.web.served_clusters import load_served_clusters
 from pawl.web.server import MAX_STREAMS_PER_USER, application
 from support.sites import (
@@ -50,6 +51,7 @@ from support.sites import (
     make_board,
     served_files,
     signed_in_client,
+    status_of,
 )
 
 
@@ -67,14 +69,16 @@ def test_clusters_that_need_attention_are_listed_first_with_a_reason(tmp_path: P
     Site(tmp_path, "c-works").planned().approved().with_started_run(3).with_wait_reason(
         "2 of 9 pods moved."
     )
-    cut = Site(tmp_path, "d-cut-off").planned().approved().with_started_run(3, alive=False)
+    Site(tmp_path, "d-cut-off").planned().approved().with_started_run(3, alive=False)
     Site(tmp_path, "e-failed").planned().approved().with_started_run(3).ended(
         "failed", "The disk is full."
     )
     opens = datetime.now(UTC) + timedelta(days=3)
     rule = f"FREQ=WEEKLY;BYDAY={opens.strftime('%a')[:2].upper()};BYHOUR=7;BYMINUTE=43"
-    Site(tmp_path, "f-waits", {"window": [{"rule": rule, "duration": "10h"}]}).planned().approved()
-    unapproved = Site(tmp_path, "g-unapproved").planned()
+    policy: dict[str, object] = {"window": [{"rule": rule, "duration": "10h"}]}
+    Site(tmp_path, "f-waits", policy).planned().approved().with_waiting_process()
+    Site(tmp_path, "h-approved", policy).planned().approved()
+    Site(tmp_path, "g-unapproved").planned()
 
     async def run() -> None:
         async with signed_in_client(tmp_path, RecordingLauncher()) as client:
@@ -84,15 +88,17 @@ def test_clusters_that_need_attention_are_listed_first_with_a_reason(tmp_path: P
                 "e-failed",
                 "d-cut-off",
                 "g-unapproved",
+                "h-approved",
                 "c-works",
                 "f-waits",
                 "a-idle",
                 "b-done",
             ]
             assert named == order
+            assert "--config" not in page, "the commands are on the clusters' pages"
+            assert page.count("The run begins on") == 1, "nothing starts h-approved"
             for words in (
-                f"pawl approve --config {unapproved.file} {unapproved.plan.digest[:12]}",
-                f"pawl run --config {cut.file} {cut.run}",
+                "failed: 1",
                 "The disk is full.",
                 "2 of 9 pods moved.",
             ):
@@ -120,7 +126,7 @@ def test_approval_records_the_user_and_reason_and_starts_the_run(tmp_path: Path)
             assert await needing_attention(client) == []
 
     anyio.run(run)
-    (given,) = site.journal.events("")
+    given, _ = site.journal.events("")
     assert isinstance(given, Approved)
     assert (given.by, given.why, given.name) == ("lea", "CHG-4711", "plan")
     assert launcher.runs == [site.plan.digest]
@@ -176,9 +182,14 @@ def test_commands_are_written_to_the_run_journal(tmp_path: Path) -> None:
             form = {"plan": site.plan.digest, "run": site.run, "resumes": "0", "reason": "incident"}
             assert (await client.post("/cluster/shop/pause", data=form)).status_code == 303
             view = read_run_state(site.journal, site.run)
-            assert (view.paused, view.paused_by) == ("incident.", "lea")
+            assert (view.paused, view.paused_by) == ("incident", "lea")
+            early = await client.post("/cluster/shop/resume", data=form)
+            assert (early.status_code, "next safe point" in early.text) == (409, True)
+            assert launcher.runs == [], "the active runner reads commands from the journal"
+            site.ended("paused", "Paused by lea: incident")
             assert (await client.post("/cluster/shop/resume", data=form)).status_code == 303
             assert not read_run_state(site.journal, site.run).paused
+            assert launcher.runs == [site.run], "the old process is alive, but has stopped the run"
             assert (await client.post("/cluster/shop/pause", data=form)).status_code == 303
             old = await client.post("/cluster/shop/resume", data=form)
             assert (old.status_code, "resumed" in old.text) == (409, True)
@@ -187,11 +198,13 @@ def test_commands_are_written_to_the_run_journal(tmp_path: Path) -> None:
             )
             other = await client.post("/cluster/shop/abort", data=form | {"run": "run-before"})
             assert (other.status_code, "changed" in other.text) == (409, True)
+            blank = await client.post("/cluster/shop/abort", data=form | {"reason": "  "})
+            assert (blank.status_code, "needs a reason" in blank.text) == (409, True)
             assert (await client.post("/cluster/shop/abort", data=form)).status_code == 303
             assert read_run_state(site.journal, site.run).aborted_by == "lea"
 
     anyio.run(run)
-    assert launcher.runs == [], "the active runner reads commands from the journal"
+    assert launcher.runs == [site.run], "the new process reads the abort"
 
 
 @pytest.mark.parametrize(
@@ -227,10 +240,10 @@ def test_runner_that_exits_before_starting_shows_its_error(tmp_path: Path) -> No
     async def run() -> None:
         launcher = Launcher()
         async with signed_in_client(tmp_path, launcher) as client:
-            assert (await client.get("/?only=attention")).text.count("/cluster/shop") == 0
             await client.post("/cluster/shop/run", data={"plan": site.plan.digest})
-            while launcher.is_alive(site.state):
-                await anyio.sleep(0.05)
+            while (await to_thread.run_sync(status_of, site)).kind == "starting":
+                await anyio.sleep(0.2)
+            launcher.reap()
         async with signed_in_client(tmp_path, launcher) as client:
             row = (await client.get("/?only=attention")).text
             assert listed_clusters(row) == ["shop"]
@@ -240,22 +253,24 @@ def test_runner_that_exits_before_starting_shows_its_error(tmp_path: Path) -> No
         site.plan = replace(site.plan, source=newer).with_digest()
         site.planned().approved()
         async with signed_in_client(tmp_path, launcher) as client:
-            assert await needing_attention(client) == []
+            assert "api.kubeconfig" not in (await client.get("/")).text
 
     anyio.run(run)
 
 
 def test_start_is_not_offered_while_a_runner_is_launched(tmp_path: Path) -> None:
-    """The runner is waiting for its window, so the journal has no events yet."""
-    site = Site(tmp_path, "shop").planned().approved()
+    site, launcher = Site(tmp_path, "shop").planned().approved(), RecordingLauncher()
 
     async def run() -> None:
-        async with signed_in_client(tmp_path, RecordingLauncher()) as client:
+        async with signed_in_client(tmp_path, launcher) as client:
             assert ">Start<" in (await client.get("/cluster/shop")).text
-            (site.state / LAUNCH_FILE).write_text(holder_identity())
+            for _ in range(2):  # A double click.
+                response = await client.post("/cluster/shop/run", data={"plan": site.plan.digest})
+                assert response.status_code == 303
             assert ">Start<" not in (await client.get("/cluster/shop")).text
 
     anyio.run(run)
+    assert launcher.runs == [site.plan.digest]
 
 
 def test_all_web_ui_config_errors_are_reported_together(tmp_path: Path) -> None:
@@ -299,7 +314,7 @@ def test_suggested_commands_include_the_config_path(tmp_path: Path, state: str) 
             guest = {"X-Forwarded-Groups": "guests"}
             for path in ("/", "/cluster/shop", f"/cluster/shop/plan/{site.plan.digest}"):
                 found = SUGGESTED.findall((await client.get(path, headers=guest)).text)
-                assert found or "plan/" in path
+                assert found or path != "/cluster/shop"
                 assert all(" --config " in command for command in found), found
 
     anyio.run(run)
@@ -425,7 +440,7 @@ def test_config_is_reloaded_and_its_errors_are_shown(tmp_path: Path) -> None:
                 prod.read_text().replace("web_ui: {}", "web_ui: {scrapers: [10.0.0.9]}")
             )
             await until(lambda: board.config_error)
-            shown = pages.overview_page(board, pages.ClusterFilter()).parts["totals"]
+            shown = overview_page(board, ClusterFilter()).parts["totals"]
             assert "web_ui:" in shown
             assert not board.served.web_ui.scrapers
             served_files(tmp_path, view=["staff"], trusted_proxies=["10.0.0.5"])
@@ -449,7 +464,7 @@ def test_unexpected_error_does_not_stop_polling(tmp_path: Path) -> None:
     board.clusters = {"broken": Unreadable(site.file, "broken"), **board.clusters}
     anyio.run(board.poll)
     assert "Too many open files" in board.clusters["broken"].status.why
-    assert board.clusters["dev"].status.kind == "waiting"
+    assert board.clusters["dev"].status.kind == "approved"
 
 
 def test_cluster_is_still_polled_after_the_clock_is_set_back(tmp_path: Path) -> None:
@@ -500,12 +515,6 @@ def test_run_of_a_replaced_container_can_be_restarted(tmp_path: Path) -> None:
 
     anyio.run(run)
     assert launcher.runs == [site.run]
-    note = site.state / LAUNCH_FILE
-    for left in (gone.encode(), b"", b"\xff"):
-        note.write_bytes(left)
-        assert not launcher.is_alive(site.state), left
-    note.write_text(holder_identity())
-    assert launcher.is_alive(site.state)
 
 
 def test_replaced_journal_file_is_reopened(tmp_path: Path) -> None:

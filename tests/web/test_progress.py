@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.run_state import RunState, StepState
 from pawl.core.planning.planner import plan as make_plan
-from pawl.web.pages import MAX_NODE_TILES
+from pawl.web.cluster_page import MAX_NODE_TILES
 from pawl.web.progress import Node, kubernetes_versions, node_groups
 from support.cluster_states import cluster, config
 from support.groups import in_groups
@@ -124,7 +124,7 @@ def test_new_plan_does_not_show_the_progress_of_the_previous_run(tmp_path: Path)
 def test_each_user_impact_names_its_component(tmp_path: Path) -> None:
     site = Site(tmp_path, "shop").planned()
     page = get(tmp_path, f"/cluster/shop/plan/{site.plan.digest}")
-    assert "<div>kube-apiserver</div></th><td>the server is drained first" in page
+    assert "<div>kube-apiserver</div></th><td><div>the server is drained first" in page
 
 
 @pytest.mark.parametrize(

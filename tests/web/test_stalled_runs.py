@@ -9,11 +9,11 @@ from pathlib import Path
 import anyio
 import pytest
 
-from pawl.app.runs.launch import LAUNCH_FILE
+from pawl.core.decision.cluster_status import START_TIMEOUT
 from pawl.core.decision.run_notifications import alert_for
 from pawl.core.engine.identity import holder_identity
 from pawl.core.model.events import Aborted, Paused
-from pawl.web.tracked_cluster import START_TIMEOUT, TrackedCluster
+from pawl.web.tracked_cluster import TrackedCluster
 from support.sites import RecordingLauncher, Site, make_board, signed_in_client, status_of
 
 ALL_DAY = {"window": [{"rule": "FREQ=DAILY", "duration": 86_400}]}
@@ -41,7 +41,7 @@ def test_waiting_run_without_a_runner_needs_attention(
     site = waiting(tmp_path, policy)
     status = status_of(site)
     assert status.kind == "stopped"
-    assert f"pawl run --config {site.file} {site.run}" in status.why
+    assert status.command == f"pawl run {site.run}"
 
 
 def test_stalled_run_shows_when_it_would_resume(tmp_path: Path) -> None:
@@ -51,7 +51,7 @@ def test_stalled_run_shows_when_it_would_resume(tmp_path: Path) -> None:
     async def run() -> None:
         async with signed_in_client(tmp_path, RecordingLauncher()) as client:
             page = (await client.get("/cluster/dev-1")).text
-            assert "No process is running yet. The run resumes" in page
+            assert "The run resumes immediately" in page
             assert "Done by about" not in page
 
     anyio.run(run)
@@ -80,7 +80,7 @@ def test_run_with_a_runner_waits_for_its_window(tmp_path: Path, begun: str) -> N
     by = holder_identity() if "shell" in begun else GONE
     site = waiting(tmp_path, tomorrow(), by, waits="cron" not in begun)
     if "launcher" in begun:
-        (site.state / LAUNCH_FILE).write_text(holder_identity())
+        site.with_waiting_process()
     seen = TrackedCluster(site.file, "dev-1")
 
     async def run() -> None:
@@ -94,7 +94,7 @@ def test_run_with_a_runner_waits_for_its_window(tmp_path: Path, begun: str) -> N
 def test_waiting_run_that_is_not_picked_up_needs_attention(tmp_path: Path) -> None:
     """Regression test: cron no longer ran `pawl run --no-wait`, and a window passed unnoticed."""
     begun = waiting(tmp_path, ALL_DAY, waits=False)
-    Site(tmp_path, "prod-1").planned().approved()
+    Site(tmp_path, "prod-1").planned().approved().with_waiting_process(GONE, state="scheduled")
     board = make_board(tmp_path)
     now = time.time()
 
@@ -107,10 +107,10 @@ def test_waiting_run_that_is_not_picked_up_needs_attention(tmp_path: Path) -> No
     async def run() -> None:
         dev = board.clusters["dev-1"]
         assert await kinds(now) == ["waiting", "waiting"]
-        assert await kinds(now + START_TIMEOUT) == ["stopped", "waiting"], "prod has no run"
+        assert await kinds(now + START_TIMEOUT) == ["stopped", "stopped"]
         assert "no process has picked it up" in dev.status.why
-        (begun.state / LAUNCH_FILE).write_text(holder_identity())
-        assert await kinds(now + 2 * START_TIMEOUT) == ["waiting", "waiting"]
+        begun.with_waiting_process()
+        assert await kinds(now + 2 * START_TIMEOUT) == ["starting", "stopped"]
         for seen in board.clusters.values():
             await seen.aclose()
 
@@ -131,7 +131,6 @@ def test_suggested_command_matches_the_run_state(
         alert = alert_for(seen.status, seen.view)
         assert alert
         assert alert.command == f"pawl {verb} {site.run}"
-        assert f"pawl {verb} --config {site.file} {site.run}" in seen.status.why
         await seen.aclose()
 
     anyio.run(run)

@@ -1,4 +1,4 @@
-"""Operator commands that control a run: approve, pause, resume and abort.
+"""Operator commands that control a run: approve, cancel, pause, resume and abort.
 
 Each command is written to the journal, which the runner process reads on its next tick. Commands
 therefore work from another terminal, from the web UI, and after a crash.
@@ -6,19 +6,22 @@ therefore work from another terminal, from the web UI, and after a crash.
 
 from __future__ import annotations
 
+from itertools import dropwhile
 from typing import TYPE_CHECKING
 
 from pawl.app.runs.launch import has_live_runner
 from pawl.app.runs.selection import load_plan, require_same_cluster, require_unfinished
-from pawl.core.decision.approvals import approval_names, approval_request
+from pawl.core.decision.approvals import approval_names, plans_since_last_run, stopped_for_approval
 from pawl.core.decision.rehearsal_policy import rehearsal_blocker
-from pawl.core.engine.run_journal import APPROVALS, read_run_state
+from pawl.core.engine.run_journal import APPROVALS, expired_approvals, read_run_state
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.events import (
     Aborted,
     Approved,
     Paused,
     PlanAuthor,
+    PlanCanceled,
+    PlanPreviewed,
     Resumed,
 )
 from pawl.core.model.plan import Plan
@@ -130,6 +133,28 @@ def record_plan_author(cluster: ClusterPorts, plan: Plan, *, by: str) -> None:
     )
 
 
+def record_preview(cluster: ClusterPorts, plan: Plan) -> None:
+    """Record that a plan was made for a dry run, so that nobody is asked to approve it."""
+    cluster.journal.append(PlanPreviewed(at=cluster.clock.now(), run=APPROVALS, digest=plan.digest))
+
+
+def cancel(cluster: ClusterPorts, digest: str, *, why: str = "", by: str) -> None:
+    """Cancel a plan that has not started. It loses its approvals, and its waiting process exits.
+
+    The older plans that it had replaced lose theirs too, so that no job runs one of them instead.
+    """
+    journal, now = cluster.journal, cluster.clock.now()
+    latest = read_run_state(journal, next(iter(journal.runs()), APPROVALS))
+    if latest.plan == digest:
+        raise Refused([f"the plan has started as run {latest.run}; abort that run instead"])
+    unstarted = plans_since_last_run(journal.plans(), {latest.plan})
+    for each in dropwhile(lambda newer: newer != digest, unstarted):
+        if each in dict(latest.approvals):
+            journal.append(expired_approvals(each, now))
+    why = format_reason(why)
+    journal.append(PlanCanceled(at=now, run=APPROVALS, digest=digest, why=why, by=by))
+
+
 def run_now(cluster: ClusterPorts, plan: Plan, *, why: str, by: str) -> Approved:
     """Allow a plan to run outside maintenance windows and during change freezes.
 
@@ -177,8 +202,7 @@ def needs_resume(plan: Plan, view: RunState) -> bool:
         return False
     if view.paused:
         return is_already_paused(view)
-    requests = (approval_request(plan, step) for step in plan.steps if step.approval)
-    return view.outcome in ("paused", "failed") and view.outcome_why not in requests
+    return view.outcome in ("paused", "failed") and not stopped_for_approval(plan, view)
 
 
 def resume(cluster: ClusterPorts, run: str = "", *, by: str) -> str:
@@ -203,5 +227,5 @@ def abort(cluster: ClusterPorts, run: str = "", *, why: str = "", by: str) -> st
 
 
 def format_reason(why: str) -> str:
-    """Format an operator's reason as a sentence for the journal, with a default if it is empty."""
-    return f"{why.rstrip('.') or 'Requested by an operator'}."
+    """Return an operator's reason as it was typed, or a default if it is empty."""
+    return why.strip() or "Requested by an operator."

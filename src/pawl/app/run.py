@@ -17,9 +17,9 @@ from pawl.app.runs.execution import (
     no_stop_listener,
     stop_prober,
 )
-from pawl.app.runs.launch import has_live_runner
 from pawl.app.runs.monitoring import monitored, with_heartbeat
 from pawl.app.runs.progress import SILENT, Progress, RunResult
+from pawl.app.runs.requests import own_cancellation, record_request, requesting, wait_for_handover
 from pawl.app.runs.selection import (
     plan_to_resume,
     require_same_cluster,
@@ -29,7 +29,6 @@ from pawl.app.runs.selection import (
 from pawl.core.decision import approvals
 from pawl.core.engine.concurrent import with_background_task
 from pawl.core.engine.effects import EffectHook
-from pawl.core.engine.identity import holder_identity
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.engine.runner import TICK_SECONDS
 from pawl.core.model.errors import ConfigError, JournalLost, PawlError
@@ -133,6 +132,8 @@ async def _run(
         )
         # If another runner began the run and died, watching its Lease early speeds up the takeover.
         result = await (with_background_task(cluster.lease.watch, work) if view.run else work())
+        if _has_missed_command(view, read_run_state(cluster.journal, run)):
+            result = await work()
         result = await continue_rollback(
             cluster, plan, result, progress=progress, stop_listener=stop_listener, probe=probe
         )
@@ -141,8 +142,18 @@ async def _run(
         )
 
     require_same_cluster(plan, cluster.config.cluster)
+    view = read_run_state(cluster.journal, run)
+    if wait:
+        record_request(cluster, plan.digest, view.epoch)
+    await wait_for_handover(cluster, view)
     approval = partial(_wait_for_approval, cluster, plan, run, wait=wait)
-    if why := await with_heartbeat(cluster, progress, "waiting for plan approval", approval):
+    why = await with_heartbeat(cluster, progress, "waiting for plan approval", approval)
+    if not view.run and (canceled := own_cancellation(cluster, plan.digest)):
+        why = f"Plan {plan.digest[:12]} was canceled by {canceled.by}: {canceled.why}"
+        progress.on_message(why)
+        ended = RunEnded(at=cluster.clock.now(), run=run, outcome="aborted", why=why)
+        return RunResult(run=run, ended=ended, aborted=True)
+    if why:
         return RunResult(
             run=run, ended=RunEnded(at=cluster.clock.now(), run=run, outcome="paused", why=why)
         )
@@ -158,7 +169,9 @@ async def _run(
         now, epoch = cluster.clock.now(), view.epoch
         ended = RunEnded(at=now, run=run, epoch=epoch, outcome=WAITING, why=hold.why)
         if view.run:
-            _record_window_wait(cluster, view, ended, wait=wait)
+            _record_window_wait(cluster, view, ended)
+        if not wait:
+            record_request(cluster, plan.digest, epoch, "scheduled")
         return RunResult(run=run, ended=ended, until=hold.until)
     result = await with_heartbeat(cluster, progress, "preparing the run", execute)
     if result.ended is not None and result.ended.outcome == WAITING:
@@ -166,6 +179,16 @@ async def _run(
         # If there is no hold, the window has opened in the meantime.
         return replace(result, until=hold.until if hold else cluster.clock.now())
     return result
+
+
+def _has_missed_command(before: RunState, after: RunState) -> bool:
+    """Return whether an operator aborted or resumed a run when it had already decided to stop.
+
+    No other process carries out that command, because this one still appeared to be running.
+    """
+    if after.aborted:
+        return after.outcome in ("paused", WAITING)
+    return after.outcome == "paused" and after.resumes > before.resumes and not after.paused
 
 
 async def _reload_schedule_forever(cluster: Cluster, progress: Progress) -> None:
@@ -198,13 +221,15 @@ async def _wait_for_approval(
 ) -> str | None:
     """Return None if the plan is approved, or else a message about the missing approval.
 
-    With `wait`, block until the plan is approved. No run exists before that, so pawl takes no
-    locks, sends no queries and does not start the prober.
+    With `wait`, block until the plan is approved or canceled. No run exists before that, so pawl
+    takes no locks, sends no queries and does not start the prober.
     """
 
     def missing() -> str | None:
         view = read_run_state(cluster.journal, run)
-        return None if view.run else approvals.plan_blocker(plan, view, cluster.config.policy)
+        if view.run or own_cancellation(cluster, plan.digest):
+            return None
+        return approvals.plan_blocker(plan, view, cluster.config.policy)
 
     why, last_reported = missing(), ""
     hint = "\nPress Ctrl-C to stop waiting; nothing has started yet." if wait else ""
@@ -226,28 +251,14 @@ def _schedule_hold(cluster: Cluster, plan: Plan, view: RunState) -> scheduling.S
     return scheduling.run_delay(plan, view, cluster.clock.now(), cluster.config.policy.schedule)
 
 
-def _record_window_wait(cluster: Cluster, view: RunState, ended: RunEnded, *, wait: bool) -> None:
-    """Record that a run is waiting for its maintenance window.
-
-    This also applies to a run that was resumed or interrupted.
-
-    If this process will wait and continue the run, that is noted in the lock. Without these
-    records, the web UI would show the run as active or as abandoned. With a shared `store`, the
-    web UI cannot read the note and assumes that a job continues the run.
-    """
-    will_continue = (
-        wait and not cluster.config.store and not has_live_runner(cluster.lock, view.run)
-    )
-    stopped = view.outcome in ("", "interrupted") and not view.paused
-    if not (will_continue or stopped):
+def _record_window_wait(cluster: Cluster, view: RunState, ended: RunEnded) -> None:
+    """Record that a resumed or interrupted run is waiting for its maintenance window."""
+    if view.outcome not in ("", "interrupted") or view.paused:
         return
     with suppress(PawlError):  # another process has taken the lock
-        previous = cluster.lock.acquire()
+        cluster.lock.acquire()
         try:
-            if will_continue:
-                cluster.lock.note(replace(previous, holder=holder_identity(), run=view.run))
-            if stopped:
-                cluster.journal.append(ended)
+            cluster.journal.append(ended)
         finally:
             cluster.lock.release()
 
@@ -267,9 +278,11 @@ async def abort(
         Locked: Another pawl process is executing the run. That process aborts it instead.
     """
     run = require_unfinished(cluster.journal, run)
-    plan = cluster.journal.plan(read_run_state(cluster.journal, run).plan, past=True)
+    view = read_run_state(cluster.journal, run)
+    plan = cluster.journal.plan(view.plan, past=True)
     require_same_cluster(plan, cluster.config.cluster)
     operator_commands.abort(cluster, run, why=why, by=by)
+    await wait_for_handover(cluster, view)
     check_free(cluster.lock)  # if locked, the lock holder stops the run and its prober
 
     async def execute(progress: Progress) -> RunResult:
@@ -280,4 +293,5 @@ async def abort(
         finally:
             await stop_prober(cluster)
 
-    return await monitored(cluster, run, progress, execute)
+    with requesting(cluster, plan.digest, run):
+        return await monitored(cluster, run, progress, execute)

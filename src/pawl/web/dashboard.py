@@ -13,13 +13,12 @@ from anyio.lowlevel import checkpoint
 
 from pawl.app.reporting.notifications import notify_status
 from pawl.app.runs.launch import Launcher
-from pawl.core.decision.cluster_status import COMPLETED, KINDS, NEEDS_OPERATOR
+from pawl.core.decision.cluster_status import KINDS
 from pawl.core.model.errors import PawlError
 from pawl.core.model.plan import Plan
-from pawl.core.model.run_state import RunState
+from pawl.core.model.run_state import ENDED, RunState
 from pawl.web.dashboard_cluster import DashboardCluster
 from pawl.web.served_clusters import ServedClusters
-from pawl.web.tracked_cluster import LOADING
 
 POLL_INTERVAL = 0.5
 """Seconds between polls of the clusters' journals."""
@@ -32,9 +31,10 @@ MAX_COMPARED_RUNS = 12
 """Number of recently completed upgrade runs that the web UI compares with a plan."""
 NOTIFY_DELAY = 60.0
 """Seconds for which a cluster's status must persist before `pawl serve` sends a notification."""
+START_NOTIFY_DELAY = 900.0
+"""The same for an approved plan that nobody has started. A job may be about to pick it up."""
 MAX_NOTIFY_AGE = 86_400.0
 """No notification is sent for a run that finished more than this many seconds ago."""
-NOTIFIED_KINDS = (*NEEDS_OPERATOR, *COMPLETED)
 
 
 class Dashboard:
@@ -47,8 +47,9 @@ class Dashboard:
             in use.
     """
 
-    def __init__(self, served: ServedClusters) -> None:
-        self.served = served
+    def __init__(self, served: ServedClusters, clock: Callable[[], float] = time.time) -> None:
+        """Track the served clusters. `clock` returns the Unix time."""
+        self.served, self.clock = served, clock
         self.clusters = {name: DashboardCluster(file, name) for name, file in served.files.items()}
         self.config_error: str | None = None
         self.version = 0
@@ -95,7 +96,7 @@ class Dashboard:
 
     async def poll(self) -> None:
         """Poll the journal of every cluster once."""
-        now, since = time.time(), time.monotonic()
+        now, since = self.clock(), time.monotonic()
         before = self.version, sum(c.version for c in self.clusters.values())
         for cluster in self.clusters.values():
             if self.clusters.get(cluster.name) is cluster:  # A reload may have removed it.
@@ -105,6 +106,12 @@ class Dashboard:
                 since = time.monotonic()
         if self.closing or before != (self.version, sum(c.version for c in self.clusters.values())):
             self.publish_update()
+
+    async def refresh(self, cluster: DashboardCluster) -> None:
+        """Evaluate a cluster's status now, before or after an action."""
+        cluster.invalidate_status()
+        self.version += await cluster.poll(self.clock())
+        self.publish_update()
 
     def publish_update(self) -> None:
         """Wake up all event streams that are waiting for an update."""
@@ -119,22 +126,10 @@ class Dashboard:
         """
         while True:
             await anyio.sleep(NOTIFY_DELAY)
+            launcher.reap()
             for cluster in self.clusters.values():
-                now = time.time()
-                settled = now - cluster.since >= NOTIFY_DELAY and not cluster.alive
-                if (
-                    cluster.status.kind not in NOTIFIED_KINDS
-                    or not settled
-                    or cluster.status == LOADING
-                ):
-                    continue
-                if (
-                    cluster.status.kind in COMPLETED
-                    and now - (cluster.view.ended_at or 0.0) > MAX_NOTIFY_AGE
-                ):
-                    continue
                 try:
-                    if not launcher.is_alive(cluster.session.state_dir):
+                    if _is_notification_due(cluster, self.clock()):
                         await notify_status(cluster.session, cluster.summary, cluster.status)
                 except Exception as error:  # A notification error must not stop the web UI.
                     print(f"pawl: {cluster.name}: notification failed: {error}", file=sys.stderr)
@@ -160,15 +155,15 @@ class Dashboard:
         matching = [
             c
             for c in self.clusters.values()
-            if (only != "attention" or c.status.kind in NEEDS_OPERATOR)
-            and name.lower() in c.name.lower()
+            if (only != "attention" or c.status.needs_attention) and name.lower() in c.name.lower()
         ]
-        return sorted(matching, key=lambda c: (KINDS.index(c.status.kind), c.name))
+        return sorted(matching, key=_urgency)
 
     def comparable_runs(self, reference: Plan) -> list[tuple[Plan, RunState]]:
         """Return the plan and state of recently completed runs that had the same target as the
         given plan."""
         done = [c for c in self.clusters.values() if c.view.outcome == "done"]
+        done = [c for c in done if c.view.plan != reference.digest]
         newest = sorted(done, key=lambda c: c.view.ended_at or 0.0, reverse=True)[
             :MAX_COMPARED_RUNS
         ]
@@ -179,3 +174,17 @@ class Dashboard:
                 if plan.target == reference.target:
                     runs.append((plan, cluster.full_run_state()))
         return runs
+
+
+def _urgency(cluster: DashboardCluster) -> tuple[bool, int, str]:
+    status = cluster.status
+    is_over = not (status.needs_attention or status.steps)
+    return not status.needs_attention, KINDS.index(status.kind) + is_over * len(KINDS), cluster.name
+
+
+def _is_notification_due(cluster: DashboardCluster, now: float) -> bool:
+    status, view = cluster.status, cluster.facts.view
+    delay = START_NOTIFY_DELAY if status.kind == "approved" else NOTIFY_DELAY
+    is_old = view.outcome in ENDED and now - (view.ended_at or 0.0) > MAX_NOTIFY_AGE
+    has_process = cluster.facts.runner.presence in ("executing", "waiting")
+    return bool(status.plan) and now - cluster.since >= delay and not (is_old or has_process)

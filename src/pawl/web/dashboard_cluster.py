@@ -8,18 +8,18 @@ from contextlib import suppress
 from pathlib import Path
 
 from pawl.app.reporting.report import read_report
+from pawl.core.decision.cluster_status import ACTIVE
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import PawlError
 from pawl.core.model.run_state import ENDED, RunState
 from pawl.core.scheduling.forecast import Forecast, forecast
-from pawl.web.progress import kubernetes_versions
+from pawl.web.available_actions import ActionContext
+from pawl.web.progress import kubernetes_versions, releases_of
+from pawl.web.run_history import RunHistory
 from pawl.web.run_log import RunLog
 from pawl.web.tracked_cluster import TrackedCluster
 from pawl.web.user_impact import UserImpact
 
-FORECASTABLE_KINDS = ("approval", "running", "waiting", "stopped")
-"""The cluster statuses for which an end time can be predicted, assuming that a stopped run is
-resumed."""
 RECENTLY_VIEWED_SECONDS = 60.0
 """Seconds for which the web UI keeps reading a cluster's availability measurements after a user
 views its page, even if no upgrade is running."""
@@ -32,6 +32,8 @@ class DashboardCluster(TrackedCluster):
     def __init__(self, path: Path, name: str) -> None:
         super().__init__(path, name)
         self.version = 0
+        self.now = 0.0
+        """Unix time of the latest poll."""
         self.last_viewed_at = 0.0
         """Unix time when a user last requested this cluster's page."""
         self.user_impact = UserImpact()
@@ -42,15 +44,17 @@ class DashboardCluster(TrackedCluster):
         self._forecast: Forecast | None = None
         self._forecast_is_current = False
         self._versions: dict[str, tuple[str, str]] = {}
+        self.runs = RunHistory()
 
     async def open(self) -> None:
-        self._log = None
+        self._log, self.runs = None, RunHistory()
         await super().open()
         self.user_impact = UserImpact(self.session.prober)
 
     async def poll(self, now: float) -> bool:
         """Read new journal entries and availability measurements, and return whether the cluster's
         row in the overview may have changed."""
+        self.now = now
         changed = not self.is_unchanged(now) and await super().poll(now)
         self._forecast_is_current = self._forecast_is_current and not changed
         self.version += changed
@@ -77,11 +81,23 @@ class DashboardCluster(TrackedCluster):
 
     def authors(self, plan: str = "") -> frozenset[str]:
         """Return the recorded authors of a plan, by default of the cluster's current plan."""
-        return frozenset(self.summary.authors.get(plan or self.status.plan, ()))
+        return frozenset(self.summary.history.authors.get(plan or self.status.plan, ()))
+
+    def open_approvals(self, digest: str) -> tuple[str, ...]:
+        """Return the names of the approvals that can be given for a plan now."""
+        if digest == self.status.plan and self.facts.plan:
+            return self.status.pending_approvals
+        can_replace = self.status.kind not in ACTIVE and not self.config_error
+        return ("plan",) if can_replace and digest in self.summary.approvable() else ()
 
     def kubernetes_version(self) -> str:
-        """Return "1.36.0 → 1.37.0" until the upgrade completes, "1.37.0" afterward, or "" if the
-        cluster has no readable plan. The plan is loaded only once."""
+        """Return "1.36.0 → 1.37.0" until a run has ended, the versions that it has left afterward,
+        or "" if they are unknown. The plan is loaded only once."""
+        stop = self.facts.stop
+        if self.facts.plan is None and stop and (left := releases_of(stop.versions)):
+            return ", ".join(left)
+        if self.status.kind == "aborted":
+            return ""
         digest = self.status.plan
         if digest and digest not in self._versions:
             with suppress(PawlError):
@@ -90,15 +106,17 @@ class DashboardCluster(TrackedCluster):
         is_complete = self.view.plan == digest and self.view.outcome == "done"
         return target if is_complete or source in ("", target) else f"{source} → {target}"
 
-    def forecast(self, now: float) -> Forecast | None:
-        """Return the predicted start or resume time and the end time of the cluster's run, or
-        None."""
+    def action_context(self) -> ActionContext | None:
+        """Return the plan that is running or will run next with its forecast, or None."""
+        plan, view = self.facts.plan, self.facts.view
+        if plan is None or self.config_error:
+            return None
         if not self._forecast_is_current:
-            self._forecast, self._forecast_is_current = None, True
-            pending = self.pending_plan(now) if self.status.kind in FORECASTABLE_KINDS else None
-            if pending is not None:
-                self._forecast = forecast(*pending, now, self.policy)
-        return self._forecast
+            self._forecast = forecast(plan, view, self.now, self.policy)
+            self._forecast_is_current = True
+        return ActionContext(
+            plan=plan, view=view, now=self.now, zone=self.zone, forecast=self._forecast
+        )
 
     def full_run_state(self) -> RunState:
         """Return the state of the latest run, including all its steps.

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 import pawl
+from pawl.core.decision.cluster_status import ACTIVE, ClusterStatus, Kind
 from pawl.core.model.run_state import RunState
 from pawl.core.scheduling.predict import wall_seconds, worked_seconds
 from pawl.web.dashboard import Dashboard
@@ -17,6 +17,7 @@ from pawl.web.exposition import render_metrics
 PATH = "/metrics"
 MAX_PROBES = 50
 """Maximum number of probes that are exported per cluster, to limit label cardinality."""
+_COARSER_STATES: dict[Kind, Kind] = {"approved": "waiting", "mixed": "done"}
 
 
 def exposition(dashboard: Dashboard) -> str:
@@ -36,9 +37,15 @@ def _families(dashboard: Dashboard) -> Iterator[Metric]:
         labels=["cluster", "state"],
     )
     for c in clusters:
-        states.add_metric([c.name, c.status.kind], 1)
+        states.add_metric([c.name, _exported_state(c.status)], 1)
     yield states
-    yield from _run_families(clusters, time.time())
+    attention = GaugeMetricFamily(
+        "pawl_cluster_needs_attention", "Whether an operator has to act.", labels=["cluster"]
+    )
+    for c in clusters:
+        attention.add_metric([c.name], c.status.needs_attention)
+    yield attention
+    yield from _run_families(clusters, dashboard.clock())
 
     labels = ["cluster", "probe"]
     sent = CounterMetricFamily(
@@ -55,10 +62,19 @@ def _families(dashboard: Dashboard) -> Iterator[Metric]:
     yield failed
 
 
+def _exported_state(status: ClusterStatus) -> Kind:
+    """Return one of the ten documented states, on which users' alert rules depend."""
+    if status.kind in ACTIVE:
+        return "running"
+    if status.kind == "aborted":
+        return "problems" if status.needs_attention else "idle"
+    return _COARSER_STATES.get(status.kind, status.kind)
+
+
 def _run_families(clusters: list[DashboardCluster], now: float) -> Iterator[Metric]:
     """Yield the metrics of unfinished runs. Prometheus retains the history of finished runs."""
     started = [c for c in clusters if c.status.steps and c.status.run]
-    runs = [(c.name, *pending) for c in started if (pending := c.pending_plan(now))]
+    runs = [(c.name, c.facts.plan, c.facts.view) for c in started if c.facts.plan]
     for name, text, value in (
         ("pawl_run_steps", "Number of steps in the plan.", lambda plan, _: len(plan.steps)),
         ("pawl_run_steps_done", "Number of completed steps.", lambda _, view: len(view.done)),

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Literal, NamedTuple
 
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.layout import CONTROL_PLANE
+from pawl.core.model.version import Version
 from pawl.core.planning.render import PHASES
 from pawl.core.report.tracks import versions_after
 
@@ -42,6 +43,12 @@ def kubernetes_versions(plan: Plan) -> tuple[str, str]:
             if component == API_SERVER and version:
                 target = version
     return source, target
+
+
+def releases_of(versions: Mapping[str, Sequence[str]]) -> list[str]:
+    """Return the Kubernetes versions of the control plane and the kubelets, oldest first."""
+    found = {version for name in (*CONTROL_PLANE, "kubelet") for version in versions.get(name, ())}
+    return sorted(found, key=Version.parse)
 
 
 def phases(plan: Plan, run: RunState) -> list[tuple[str, int, int]]:

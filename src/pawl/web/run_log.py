@@ -19,6 +19,7 @@ from pawl.core.model.events import (
     StepStarted,
 )
 from pawl.core.model.plan import Plan
+from pawl.core.model.typed_text import quotations
 from pawl.core.ports.journal import Journal
 from pawl.core.report.applications import Downtime, RunOutages
 from pawl.core.report.measured import ProbeResults
@@ -41,6 +42,8 @@ class RunLog:
         self._observed: RunOutages | None = None
         self._measured: ProbeResults | None = None
         self._outage_events: list[AnyEvent] = []
+        self.quoted: set[str] = set()
+        """The reasons that operators have typed."""
         self._cursor = 0
         self._printer: PlainLines | None = None
 
@@ -48,6 +51,7 @@ class RunLog:
         """Add the journal events that were written since the last call."""
         events, self._cursor = journal.since(self._cursor, self.run)
         if events:
+            self.quoted |= quotations(events)
             self._outage_events += filter(self._affects_downtime, events)
             # The last event advances the duration of ongoing outages.
             self._observed = RunOutages(self._plan, [*self._outage_events, events[-1]])

@@ -28,11 +28,9 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from pawl.app.reporting.report import read_report
 from pawl.app.runs.launch import Launcher
 from pawl.core.model.errors import PawlError
 from pawl.core.model.page import SHARED_TEMPLATES
-from pawl.core.report.html import render as render_report
 from pawl.web import actions, metrics, pages
 from pawl.web.access import (
     Forbidden,
@@ -43,9 +41,13 @@ from pawl.web.access import (
     may_scrape,
     permissions_for,
 )
+from pawl.web.cluster_page import cluster_page
 from pawl.web.dashboard import Dashboard
 from pawl.web.dashboard_cluster import DashboardCluster
-from pawl.web.pages import ClusterFilter, Page
+from pawl.web.overview_page import ClusterFilter, overview_page
+from pawl.web.pages import Page
+from pawl.web.plan_page import plan_page
+from pawl.web.report_cache import ReportCache
 from pawl.web.served_clusters import ServedClusters
 
 SECURITY_HEADERS = {
@@ -67,6 +69,8 @@ MAX_STREAMS_PER_USER = 32
 renders on every change."""
 MAX_CACHED_PAGES = 200
 """Maximum number of rendered pages in the cache."""
+PUBLIC_PATHS = ("/static/page.css", "/static/logo.svg")
+"""The files that the page for a signed-out user needs."""
 
 
 class SecurityMiddleware:
@@ -90,7 +94,8 @@ class SecurityMiddleware:
         request, page = Request(scope), self._dashboard.served.web_ui
         client = request.client.host if request.client else ""
         try:
-            if scope["path"] == metrics.PATH and may_scrape(client, request.headers, page):
+            is_scrape = scope["path"] == metrics.PATH and may_scrape(client, request.headers, page)
+            if is_scrape or scope["path"] in PUBLIC_PATHS:
                 user = WebUser()
             else:
                 user = authenticate(client, request.headers, page)
@@ -114,8 +119,8 @@ class SecurityMiddleware:
 class PageCache:
     """Renders the page for a URL, and caches it for all users until its data changes."""
 
-    def __init__(self, dashboard: Dashboard, launcher: Launcher) -> None:
-        self._dashboard, self._launcher = dashboard, launcher
+    def __init__(self, dashboard: Dashboard) -> None:
+        self._dashboard = dashboard
         self._pages: dict[object, tuple[object, Page]] = {}
 
     def get_page(self, user: WebUser, path: Mapping[str, str], query: Mapping[str, str]) -> Page:
@@ -125,25 +130,24 @@ class PageCache:
         if "name" not in path:
             filters = _parse_filter(query)
             return self._cached(
-                filters, dashboard.version, lambda: pages.overview_page(dashboard, filters)
+                filters, dashboard.version, lambda: overview_page(dashboard, filters)
             )
         tracked = self.cluster(path["name"])
-        digest = path.get("digest", "")
+        tracked.last_viewed_at = dashboard.clock()
+        if "digest" not in path:
+            allowed = self.permissions(user, tracked)
+            return self._cached(
+                (tracked.name, allowed), tracked.version, lambda: cluster_page(tracked, allowed)
+            )
+        digest = tracked.summary.full_digest(path["digest"])
+        if digest is None:
+            raise HTTPException(404, f"Plan {path['digest']} was not found.")
         allowed = self.permissions(user, tracked, digest)
-        tracked.last_viewed_at = time.time()
-        launched = self._launcher.is_alive(tracked.session.state_dir)
-
-        def render_page() -> Page:
-            if not digest:
-                return pages.cluster_page(tracked, allowed, launched=launched)
-            try:
-                plan = tracked.session.journal.plan(digest, past=True)
-            except KeyError:
-                raise HTTPException(404, f"Plan {digest} was not found.") from None
-            return pages.plan_page(dashboard, tracked, plan, allowed, launched=launched)
-
-        version = tracked.version, launched
-        return self._cached((tracked.name, digest, allowed), version, render_page)
+        return self._cached(
+            (tracked.name, digest, allowed),
+            tracked.version,
+            lambda: plan_page(dashboard, tracked, tracked.summary.plan(digest), allowed),
+        )
 
     def cluster(self, name: str) -> DashboardCluster:
         """Return the cluster with this name. Raises HTTPException 404 if there is none."""
@@ -182,7 +186,7 @@ def application(
         read: Returns the current configuration, or None to disable reloading.
         stream_lifetime: Seconds after which an event stream is closed.
     """
-    cache = PageCache(dashboard, launcher)
+    cache, reports = PageCache(dashboard), ReportCache()
 
     async def full_page(request: Request) -> Response:
         shown = cache.get_page(_current_user(request), request.path_params, request.query_params)
@@ -236,16 +240,15 @@ def application(
 
     async def chart_data(request: Request) -> Response:
         tracked = cache.cluster(request.path_params["name"])
-        return JSONResponse({"zone": tracked.zone, **tracked.user_impact.chart_data()})
+        impact = tracked.user_impact
+        series = impact.chart_data() if impact.covers(tracked.facts.view.started_at) else {"at": []}
+        return JSONResponse({"zone": tracked.zone, **series})
 
     async def run_report(request: Request) -> Response:
-        session, run = (
-            cache.cluster(request.path_params["name"]).session,
-            request.path_params["run"],
-        )
-        if run not in session.journal.runs():
+        tracked, run = cache.cluster(request.path_params["name"]), request.path_params["run"]
+        if run not in tracked.session.journal.runs():
             raise HTTPException(404, f"Run {run} was not found.")
-        return HTMLResponse(render_report(await read_report(session, run), "/static/page.css"))
+        return HTMLResponse(await reports.page(tracked, run))
 
     async def serve_metrics(_: Request) -> Response:
         return Response(metrics.exposition(dashboard), media_type=CONTENT_TYPE_PLAIN_0_0_4)
@@ -262,9 +265,12 @@ def application(
             if len(body) > MAX_FORM_BYTES:
                 raise HTTPException(413, "The form is too long.")
         form = dict(parse_qsl(body.decode("utf-8", "replace")))
+        await dashboard.refresh(tracked)
         allowed = cache.permissions(user, tracked, form.get("plan", ""))
-        actions.perform_action(action, tracked, form, user.name, allowed, launcher)
-        await dashboard.poll()
+        try:
+            actions.perform_action(action, tracked, form, user.name, allowed, launcher)
+        finally:
+            await dashboard.refresh(tracked)
         return RedirectResponse(f"/cluster/{quote(name)}", 303)
 
     async def handle_error(request: Request, error: Exception) -> Response:
@@ -272,8 +278,7 @@ def application(
         if isinstance(error, HTTPException):
             return _error_response(error.detail, error.status_code)
         tracked = dashboard.clusters.get(request.path_params.get("name", ""))
-        message = tracked.with_config_option(str(error)) if tracked else str(error)
-        return _error_response(message, 403 if isinstance(error, Forbidden) else 409)
+        return _error_response(str(error), 403 if isinstance(error, Forbidden) else 409, tracked)
 
     @asynccontextmanager
     async def background_tasks(_: Starlette) -> AsyncIterator[None]:
@@ -347,5 +352,6 @@ def _server_sent_event(parts: dict[str, str], page: str) -> str:
     return f"id: {page}\n" + "".join(f"data: {line}\n" for line in html.splitlines()) + "\n"
 
 
-def _error_response(message: str, status: int) -> Response:
-    return HTMLResponse(pages.render("error.html", message=message), status)
+def _error_response(message: str, status: int, cluster: DashboardCluster | None = None) -> Response:
+    values = pages.cluster_values(cluster) if cluster else {"name": ""}
+    return HTMLResponse(pages.render("error.html", message=message, **values), status)

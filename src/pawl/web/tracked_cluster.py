@@ -1,4 +1,4 @@
-"""Track the status of one cluster from its journal, without contacting the cluster."""
+"""Track the state of one cluster from its journal, without contacting the cluster."""
 
 from __future__ import annotations
 
@@ -7,43 +7,30 @@ import sys
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-from msgspec.structs import replace
-
+from pawl.app.reporting.cluster_facts import cluster_facts
 from pawl.app.reporting.journal_summary import JournalSummary
-from pawl.app.runs.launch import (
-    exited_process_output,
-    has_launched_process,
-    has_live_runner,
-)
 from pawl.app.session import complete
 from pawl.core.adapters.config.lenient import load_config_leniently
 from pawl.core.decision.cluster_status import (
-    NO_PLAN,
+    ACTIVE,
+    ClusterFacts,
     ClusterStatus,
-    status_after_run,
-    status_of_plan,
+    cluster_status,
+    unreadable,
 )
 from pawl.core.model.errors import JournalLost, PawlError
-from pawl.core.model.plan import Plan
-from pawl.core.model.run_state import WAITING, RunState
+from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.policy import PolicyConfig
-from pawl.core.scheduling import scheduling
-from pawl.core.scheduling.windows import format_time_short
 from pawl.output.suggested import with_user_options
 
 IDLE_EVALUATION_INTERVAL = 60.0
 """Seconds between status evaluations of a cluster whose journal has not changed. The status can
 still change, for example when a maintenance window opens."""
-ACTIVE_EVALUATION_INTERVAL = 15.0
-"""Seconds between status evaluations while a process is upgrading the cluster, to detect a
-crash."""
-START_TIMEOUT = 600.0
-"""Seconds after which a run that is ready but has not been resumed is reported as stopped. This
-allows for a cron job that calls `pawl run --no-wait` every few minutes."""
+WAITING_EVALUATION_INTERVAL = 15.0
+ACTIVE_EVALUATION_INTERVAL = 2.0
+"""Seconds between status evaluations while a process waits or works, to detect its exit."""
 CONFIG_CHECK_INTERVAL = 5.0
 """Seconds between checks for changes to pawl.yaml."""
-UNAPPROVED_PLAN_MAX_AGE = 14 * 86_400.0
-"""Age in seconds after which an unapproved plan is no longer shown."""
 LOADING = ClusterStatus(kind="idle", why="Loading the journal.")
 
 
@@ -52,7 +39,7 @@ class TrackedCluster:
 
     Attributes:
         status: The latest status. If the journal is unreadable, the status is "stopped".
-        alive: Whether a process is executing the cluster's run.
+        facts: The facts from which that status was derived.
         config_error: The error in the cluster's pawl.yaml, or "". With such an error, only the
             journal is available.
     """
@@ -60,8 +47,7 @@ class TrackedCluster:
     def __init__(self, path: Path, name: str) -> None:
         self.path, self.name = path, name
         self.config_error = ""
-        self.status = LOADING
-        self.alive = False
+        self.status, self.facts = LOADING, ClusterFacts()
         self.since = 0.0
         """Unix time when the cluster entered its current status or was first polled."""
         self._stack = AsyncExitStack()
@@ -70,8 +56,6 @@ class TrackedCluster:
         self._config_fingerprint: tuple[int, ...] = ()
         self._journal_revision = -1
         self._next_evaluation = self._last_config_check = 0.0
-        self._idle_since = float("inf")
-        """Unix time since which the run has been ready without any process executing it."""
 
     @property
     def session(self) -> complete.Session:
@@ -104,20 +88,20 @@ class TrackedCluster:
         return self._summary
 
     @property
-    def newer_plan(self) -> str:
-        """Return the digest of a newer plan that will replace the current plan once approved, or
-        "".
-
-        Raises:
-            PawlError: The journal could not be opened.
-        """
-        return self.summary.newer_plan if self.status.plan else ""
+    def alive(self) -> bool:
+        """Whether a process is executing the cluster's run."""
+        return self.facts.runner.presence == "executing"
 
     @property
     def view(self) -> RunState:
         """Return the state of the latest run. The state of a finished run does not include its
         steps."""
         return self._summary.view if self._summary else RunState()
+
+    @property
+    def quoted(self) -> set[str]:
+        """The reasons that operators have typed (`typed_text.quotations`)."""
+        return self._summary.quoted if self._summary else set()
 
     async def open(self) -> None:
         """Load or reload the cluster's pawl.yaml and open its journal. Call `aclose` to close the
@@ -136,27 +120,12 @@ class TrackedCluster:
 
     def with_config_option(self, text: str) -> str:
         """Add this cluster's `--config` option to each pawl command in the text, so that the
-        commands can be copied from the overview."""
+        commands can be copied."""
         return with_user_options(text, {"--config": str(self.path)})
 
     def invalidate_status(self) -> None:
-        """Force the cluster's status to be reevaluated at the next poll."""
-        self._next_evaluation = 0.0
-
-    def resumes_automatically(self, view: RunState) -> bool:
-        """Return whether a run that is waiting for its next maintenance window will resume without
-        an operator.
-
-        The run can be resumed by its own waiting process, by a cron job that calls `pawl run
-        --no-wait`, or by a job on another runner that shares the database.
-        """
-        state = self.session.state_dir
-        return view.outcome == WAITING and (
-            not view.waits
-            or bool(self.session.config.store)
-            or has_live_runner(self.session.lock, view.run)
-            or has_launched_process(state)
-        )
+        """Make the next poll read the journal and evaluate the cluster's status."""
+        self._journal_revision, self._next_evaluation = -1, 0.0
 
     async def aclose(self) -> None:
         await self._stack.aclose()
@@ -191,9 +160,7 @@ class TrackedCluster:
             if now < self._next_evaluation:
                 return False
             self._set_status(self._evaluate_status(now), now)
-            has_process = self.alive or has_launched_process(self.session.state_dir)
-            interval = ACTIVE_EVALUATION_INTERVAL if has_process else IDLE_EVALUATION_INTERVAL
-            self._next_evaluation = now + interval
+            self._next_evaluation = now + self._evaluation_interval()
             return True
         except JournalLost as error:
             reason = str(error)
@@ -204,15 +171,15 @@ class TrackedCluster:
             reason = f"The journal cannot be displayed: {error!r}"
             if reason != before.why:
                 print(f"pawl: {self.name}: {reason}", file=sys.stderr)
-        self._next_evaluation = due
-        self._set_status(ClusterStatus(kind="stopped", why=reason), now)
+        self._next_evaluation, self.facts = due, ClusterFacts()
+        self._set_status(unreadable(reason), now)
         return self.status != before
 
     def _set_status(self, new_status: ClusterStatus, now: float) -> None:
         """Update the cluster's status, and record the time if its kind has changed."""
         if new_status.kind != self.status.kind:
             self.since = now
-        self.status = replace(new_status, why=self.with_config_option(new_status.why))
+        self.status = new_status
 
     async def _read_revision(self, now: float) -> int:
         """Return the journal's revision number, reopening the cluster if its pawl.yaml has changed
@@ -231,50 +198,17 @@ class TrackedCluster:
         await self.open()
         return self.session.journal.change_token()
 
-    def pending_plan(self, now: float) -> tuple[Plan, RunState] | None:
-        """Return the plan that is running or will run next, with its run state, or None."""
-        return self.summary.pending_plan(since=now - UNAPPROVED_PLAN_MAX_AGE)
-
     def _evaluate_status(self, now: float) -> ClusterStatus:
-        session, pending = self.session, self.pending_plan(now)
-        view = pending[1] if pending else RunState()
-        self.alive = not view.outcome and has_live_runner(session.lock, view.run)
+        self.facts = cluster_facts(self.session, self.summary, now)
         if self.config_error:
-            return ClusterStatus(kind="stopped", why=self.config_error)
-        if pending is not None:
-            alive = self.alive or self.resumes_automatically(view)
-            current = status_of_plan(*pending, now, self.policy, alive=alive)
-            last_output = (
-                ""
-                if view.run
-                else exited_process_output(session.state_dir, pending[0].source.taken_at)
-            )
-            if current.kind == "waiting" and last_output:
-                why = f"The pawl process exited before the run started: {last_output}"
-                return replace(current, kind="stopped", why=why)
-            return self._stopped_if_stalled(current, *pending, now)
-        return status_after_run(self.view) if self.view.run else NO_PLAN
+            return unreadable(self.config_error)
+        return cluster_status(self.facts, now, self.policy)
 
-    def _stopped_if_stalled(
-        self, current: ClusterStatus, plan: Plan, view: RunState, now: float
-    ) -> ClusterStatus:
-        """Return the given status, or "stopped" if the run has been ready for too long without any
-        process executing it."""
-        session, policy = self.session, self.policy
-        idle = (
-            current.kind == "waiting"
-            and view.run
-            and scheduling.run_delay(plan, view, now, policy.schedule) is None
-            and not (
-                has_live_runner(session.lock, view.run) or has_launched_process(session.state_dir)
-            )
-        )
-        self._idle_since = min(self._idle_since, now) if idle else float("inf")
-        if now - self._idle_since < START_TIMEOUT:
-            return current
-        since = format_time_short(self._idle_since, now, self.zone)
-        why = f"The run has been ready to resume since {since}, but no process has picked it up"
-        return replace(current, kind="stopped", why=f"{why}: pawl run {view.run}")
+    def _evaluation_interval(self) -> float:
+        if self.alive or self.status.kind in ACTIVE:
+            return ACTIVE_EVALUATION_INTERVAL
+        has_process = self.facts.runner.presence == "waiting"
+        return WAITING_EVALUATION_INTERVAL if has_process else IDLE_EVALUATION_INTERVAL
 
 
 def _file_fingerprint(path: Path) -> tuple[int, ...]:

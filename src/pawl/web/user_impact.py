@@ -98,6 +98,12 @@ class UserImpact:
         if self._caught_up:
             counted.add(record)
 
+    def covers(self, started_at: float | None) -> bool:
+        """Return whether the measurements belong to a run that started at this Unix time, and not
+        to an earlier run."""
+        latest = max((points[-1].at for points in self._points.values()), default=None)
+        return started_at is not None and latest is not None and latest >= started_at
+
     def chart_data(self) -> dict[str, list[object]]:
         """Return the data series of the latency chart: the timestamps, then the maximum latency of
         each probe."""

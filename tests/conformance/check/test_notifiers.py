@@ -203,7 +203,7 @@ async def test_run_notification_is_sent_once_by_the_runner_or_the_web_ui(
     async def notify_from_runner() -> None:
         async with (
             open_session(site.file, offline=True) as session,
-            run_notifications(session, retry_delays=()),
+            run_notifications(session, site.plan.digest, retry_delays=()),
         ):
             pass  # A run that ends immediately.
 
@@ -280,7 +280,7 @@ async def test_failed_run_notification_is_retried(
     posts.status = [429, 200]
     async with (
         open_session(site.file, offline=True) as session,
-        run_notifications(session, retry_delays=(0.0, 0.0)),
+        run_notifications(session, site.plan.digest, retry_delays=(0.0, 0.0)),
     ):
         pass
     assert [body["status"] for _, _, body in posts.received] == 2 * ["has failed"]
@@ -292,7 +292,10 @@ async def test_run_continues_when_a_notification_fails(
     hook = {"name": "ops", "kind": "webhook", "url_file": str(tmp_path / "not-there")}
     site = Site(tmp_path, "shop", notifiers=[hook | {"runs": True}])
     site.planned().approved().with_started_run(3).ended("paused", "The gates have failed.")
-    async with open_session(site.file, offline=True) as session, run_notifications(session):
+    async with (
+        open_session(site.file, offline=True) as session,
+        run_notifications(session, site.plan.digest),
+    ):
         pass
     assert "notification failed: " in capsys.readouterr().err
 

@@ -89,7 +89,7 @@ class Drill:
         token = IN_MEMORY_WORLD.set(self.world)
         try:
             with chdir(self.workstation(at)), redirect_stdout(output), redirect_stderr(output):
-                code = await _execute(shlex.split(line), self.world)
+                code = await execute(shlex.split(line), self.world)
         finally:
             IN_MEMORY_WORLD.reset(token)
             self.out = output.getvalue()
@@ -204,7 +204,7 @@ class Drill:
         self.world.settle()
 
 
-async def _execute(arguments: list[str], world: World) -> int:
+async def execute(arguments: list[str], world: World) -> int:
     """Run a command as `pawl.cli.main` does, but in the current event loop."""
     with terminal.safe_output():
         try:

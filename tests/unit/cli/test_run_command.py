@@ -169,7 +169,7 @@ def test_repeated_pause_is_recorded_once(workspace: Workspace, outcome: str, sta
     assert f"run-1 {status}" in workspace.pawl("runs", "pause", "--reason", "lunch")[1]
     code, out, _ = workspace.pawl("runs", "pause")
     assert (code, "was already paused by" in out, "(lunch)" in out) == (0, True, True)
-    assert [e.why for e in workspace.journal.events("run-1") if isinstance(e, Paused)] == ["lunch."]
+    assert [e.why for e in workspace.journal.events("run-1") if isinstance(e, Paused)] == ["lunch"]
 
 
 def test_pause_overrides_a_failed_metric_check_before_its_rollback(workspace: Workspace) -> None:
@@ -196,6 +196,8 @@ def _ended(outcome: str) -> RunResult:
 @pytest.fixture
 def busy(workspace: Workspace) -> Iterator[FileLock]:
     """Hold the lock as if another pawl process were running."""
+    approval = Approved(at=1e9, run="", digest=workspace.plan.digest, name="plan", by="ana")
+    workspace.journal.append(approval)
     workspace.add_run("run-1", "")
     lock = FileLock(workspace.at / ".pawl" / "test" / "lock")
     with lock:
@@ -334,7 +336,7 @@ def test_run_without_a_process_suggests_the_right_command(
     workspace.add_run("run-1", "")
     if order is not None:
         workspace.journal.append(order)
-    assert f"pawl {verb} run-1\n" in workspace.pawl("runs")[1]
+    assert f"pawl {verb} run-1\n" in workspace.pawl("runs")[2]
 
 
 def test_damaged_plan_gives_a_clear_error(workspace: Workspace) -> None:
@@ -594,9 +596,9 @@ def test_run_list_suggests_the_command_to_continue(
 def test_active_run_is_distinguished_from_one_whose_process_died(
     workspace: Workspace, busy: FileLock
 ) -> None:
-    assert "To continue, run: pawl run run-1" in workspace.pawl("runs")[1]
+    assert "stopped: No local pawl process" in workspace.pawl("runs")[1]
     busy.note(LockRecord(holder=holder_identity(), run="run-1"))
-    assert "running: reading the cluster state" in workspace.pawl("runs")[1]
+    assert "running: Reading the cluster state" in workspace.pawl("runs")[1]
     code, _, err = workspace.pawl("rollback")
     assert (code, f"(process {os.getpid()} on " in err) == (exit_codes.BUSY, True)
     where = SimpleNamespace(store="", state=str(workspace.at / ".pawl" / "test"))

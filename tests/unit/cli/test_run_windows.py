@@ -15,6 +15,7 @@ from pawl.app.runs.launch import LOG_FILE, Launcher
 from pawl.cli.commands.run import run_in_windows
 from pawl.cli.main import main
 from pawl.cli.screen import RunScreen
+from pawl.core.engine.identity import is_alive_locally
 from pawl.core.model.durations import format_duration
 from pawl.core.scheduling.predict import wall_seconds
 from support.pki import credentials
@@ -153,9 +154,9 @@ def test_run_now_requires_a_reason(tmp_path: Path, capsys: pytest.CaptureFixture
 def test_launched_run_is_tracked_while_its_process_is_alive(tmp_path: Path) -> None:
     """Without credentials the run exits immediately and logs the reason."""
     site, launcher = Site(tmp_path, "shop").planned().approved(), Launcher()
-    assert not launcher.is_alive(site.state)
-    launcher.run(site.file, site.state, site.plan.digest)
-    assert launcher.is_alive(site.state)
-    while launcher.is_alive(site.state):
+    holder = launcher.run(site.file, site.state, site.plan.digest)
+    assert is_alive_locally(holder)
+    while is_alive_locally(holder):
         time.sleep(0.1)
+    launcher.reap()
     assert "ssh.key" in (site.state / LOG_FILE).read_text()

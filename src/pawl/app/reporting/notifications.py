@@ -1,9 +1,9 @@
 """Send notifications about a cluster's runs through the notifiers in its pawl.yaml.
 
 The process that executes a run sends that run's notifications. `pawl serve` sends those for which
-no process exists: a plan that is waiting for approval, or a run whose process has died. Delivered
-notifications are recorded in the journal, so that they are not repeated by the other sender or
-after a restart.
+no process exists: a plan that nobody has approved or started, or a run whose process has died.
+Delivered notifications are recorded in the journal, so that they are not repeated by the other
+sender or after a restart.
 """
 
 from __future__ import annotations
@@ -16,15 +16,17 @@ import anyio
 from msgspec.structs import replace
 
 from pawl import __version__
+from pawl.app.reporting.cluster_facts import latest_run_facts, plan_facts
 from pawl.app.reporting.journal_summary import JournalSummary
 from pawl.app.session.complete import Session
 from pawl.check.ports.notifier import Undeliverable
-from pawl.core.decision.cluster_status import ClusterStatus, status_after_run, status_of_plan
+from pawl.core.decision.cluster_status import ClusterStatus, Runner, cluster_status
 from pawl.core.decision.run_notifications import alert_for, notification
 from pawl.core.engine.concurrent import first_exception
 from pawl.core.engine.run_journal import APPROVALS
 from pawl.core.model.events import Notified
 from pawl.core.model.run_state import ENDED
+from pawl.core.model.typed_text import split_typed
 from pawl.output.suggested import with_user_options
 
 POLL_INTERVAL = 15.0
@@ -55,7 +57,9 @@ async def notify_status(
         return True
     options = {"--config": str(session.path)}
     update = replace(update, command=with_user_options(update.command, options))
-    current_status = replace(current_status, why=with_user_options(current_status.why, options))
+    parts = split_typed(current_status.why, journal_summary.quoted)
+    why = "".join(part if typed else with_user_options(part, options) for part, typed in parts)
+    current_status = replace(current_status, why=why)
     notifications = [
         notification(config.cluster, update, current_status, reader, config.web_ui.url)
         for reader in config.notifiers
@@ -88,7 +92,7 @@ async def notify_status(
 
 @asynccontextmanager
 async def run_notifications(
-    session: Session, plan: str = "", retry_delays: Sequence[float] = RETRY_DELAYS
+    session: Session, plan: str, retry_delays: Sequence[float] = RETRY_DELAYS
 ) -> AsyncIterator[None]:
     """Send notifications while the enclosed run waits for an operator, and when the run ends.
 
@@ -102,7 +106,7 @@ async def run_notifications(
     if not any(n.runs for n in session.config.notifiers):
         yield
         return
-    journal_summary = JournalSummary(session.journal, plan)
+    journal_summary = JournalSummary(session.journal)
     has_returned = False  # A completed run has no verdict until its post-run checks have ended.
 
     async def try_notify() -> bool:
@@ -114,16 +118,22 @@ async def run_notifications(
 
     async def notify() -> bool:
         journal_summary.read()
-        found, view = journal_summary.pending_plan(), journal_summary.view
+        view = journal_summary.view
         if view.outcome == "interrupted":
             return True  # The operator who interrupted the run already knows.
-        if found is not None:
-            policy = session.config.policy
-            status = status_of_plan(*found, session.clock.now(), policy, alive=True)
-        elif view.outcome in ENDED and has_returned:
-            status = status_after_run(view)
+        if plan in journal_summary.unstarted:
+            if plan in journal_summary.history.canceled:
+                return True
+            facts = plan_facts(session, journal_summary, plan)
+        elif view.outcome not in ENDED:  # A rollback can continue with a later plan.
+            facts = plan_facts(session, journal_summary, view.plan)
+        elif has_returned:
+            facts = replace(latest_run_facts(session, journal_summary), runner=Runner())
         else:
             return True
+        status = cluster_status(facts, session.clock.now(), session.config.policy)
+        if status.kind in ("approved", "stopped") and not has_returned:
+            return True  # This process is about to record its request.
         return await notify_status(session, journal_summary, status)
 
     async def notify_periodically() -> None:

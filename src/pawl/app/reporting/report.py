@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING
 import msgspec
 from anyio import to_thread
 
+from pawl.app.reporting.rollback_story import plan_of_run, read_story
 from pawl.app.runs.selection import run_or_latest
 from pawl.core.decision.cluster_status import accept_command
-from pawl.core.engine.run_journal import APPROVALS, read_run_outline, read_run_state
-from pawl.core.model.errors import JournalLost, PawlError
+from pawl.core.engine.run_journal import APPROVALS, read_run_state
+from pawl.core.model.errors import PawlError
 from pawl.core.model.events import (
     AnyEvent,
     Approved,
@@ -97,12 +98,8 @@ def verdict_problems(
 def recent_runs(journal: Journal) -> Iterator[tuple[str, Plan]]:
     """Yield the ID and the plan of the latest runs, newest first."""
     for run in journal.runs()[:MAX_RUNS_SEARCHED]:
-        try:
-            yield run, journal.plan(read_run_outline(journal, run).plan, past=True)
-        except JournalLost:
-            raise
-        except (KeyError, PawlError):  # the plan is missing or damaged
-            continue
+        if plan := plan_of_run(journal, run):
+            yield run, plan
 
 
 def installing_runs(journal: Journal) -> dict[str, str]:
@@ -127,7 +124,7 @@ async def record_verdict(cluster: Cluster, run: str) -> Report:
         VerdictRecorded(
             at=cluster.clock.now(),
             run=run,
-            summary=report.verdict.summary,
+            summary="\n".join(report.verdict.lines),
             has_problems=report.verdict.result != "done",
         )
     )
@@ -151,13 +148,8 @@ def _preceding_repairs(
 ) -> Iterator[tuple[Plan, Sequence[AnyEvent]]]:
     """Yield the plan and the events of the repairs for the same versions just before a run."""
     for run in earlier_runs:
-        try:
-            earlier = journal.plan(read_run_outline(journal, run).plan, past=True)
-        except JournalLost:
-            raise
-        except (KeyError, PawlError):  # the plan is missing or damaged
-            return
-        if not (earlier.is_repair and earlier.releases.items() & plan.releases.items()):
+        earlier = plan_of_run(journal, run)
+        if not (earlier and earlier.is_repair and earlier.releases.items() & plan.releases.items()):
             return
         yield earlier, journal.events(run)
 
@@ -181,9 +173,10 @@ def _report_builder(cluster: Cluster, run: str) -> Callable[[], Report]:
         if e.run == chosen or (isinstance(e, Approved) and e.digest == plan.digest)
     ]
     rehearsal = fold(e for e in written if e.run == APPROVALS).rehearsals.get(plan.digest)
+    story = read_story(journal, chosen, plan)
     repairs = list(_preceding_repairs(journal, runs[runs.index(chosen) + 1 :], plan))
     if cluster.prober is None:
-        return partial(build, plan, relevant_events, None, rehearsal, repairs)
+        return partial(build, plan, relevant_events, None, rehearsal, repairs, story)
     start, end = measurement_window(relevant_events, started.at)
     earlier = (journal.events(r)[-1].at for r in runs[runs.index(chosen) + 1 :][:1])
     before = baseline_interval(events, max(earlier, default=0.0))
@@ -194,4 +187,4 @@ def _report_builder(cluster: Cluster, run: str) -> Callable[[], Report]:
         announced = RunOutages(plan, events).announced_windows()
         return measure_while_connected(read, start, end, before, announced)
 
-    return lambda: build(plan, relevant_events, measured(), rehearsal, repairs)
+    return lambda: build(plan, relevant_events, measured(), rehearsal, repairs, story)

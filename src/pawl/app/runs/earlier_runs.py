@@ -11,11 +11,10 @@ from pawl.app.planning.goal import Goal
 from pawl.app.reporting.report import recent_runs, report_on, verdict_problems
 from pawl.core.decision.cluster_status import accept_command
 from pawl.core.engine.run_journal import read_run_state
-from pawl.core.engine.run_records import SUPERSEDED
 from pawl.core.model.errors import Refused
 from pawl.core.model.findings import Code
 from pawl.core.model.plan import Plan
-from pawl.core.model.run_state import ENDED, RunState, resume_command
+from pawl.core.model.run_state import ENDED, SUPERSEDED, RunState, resume_command
 from pawl.core.ports.journal import Journal
 from pawl.core.report.verdict import Result
 

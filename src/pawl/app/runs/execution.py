@@ -19,6 +19,7 @@ from pawl.app.reporting.report import record_verdict
 from pawl.app.runs import packs
 from pawl.app.runs.monitoring import monitored
 from pawl.app.runs.progress import SILENT, Progress, RunResult
+from pawl.app.runs.requests import requesting
 from pawl.app.runs.selection import require_same_cluster
 from pawl.core.engine.concurrent import first_exception, with_background_task
 from pawl.core.engine.effects import EffectHook
@@ -75,7 +76,8 @@ async def execute_run(
         can_probe = probe and not plan.is_repair
         return await run_with_prober(cluster, plan, run, progress, steps, probe=can_probe)
 
-    result = await monitored(cluster, run, progress, execute)
+    with requesting(cluster, plan.digest, run):
+        result = await monitored(cluster, run, progress, execute)
     if not result.done:
         return result
     report = await record_verdict(cluster, run)

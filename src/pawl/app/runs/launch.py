@@ -22,10 +22,6 @@ LOG_FILE = "launched.log"
 """The file in the state directory that contains the output of the last launched process."""
 LOG_EXCERPT_CHARS = 500
 """Number of characters from the end of the launch log that are shown in a status message."""
-LAUNCH_FILE = "launched"
-"""The file in the state directory that identifies the launched process, so that other processes can
-check whether it is alive. A run may wait for its maintenance window or measure a baseline before it
-writes to the journal."""
 
 
 class Launcher:
@@ -35,49 +31,38 @@ class Launcher:
     def __init__(self) -> None:
         self._children: list[subprocess.Popen[bytes]] = []
 
-    def run(self, config: Path, state_dir: Path, plan_or_run: str) -> None:
-        """Start a detached `pawl run` for a plan digest or run ID, unless a previously launched
-        process is still alive.
+    def run(self, config: Path, state_dir: Path, plan_or_run: str) -> str:
+        """Start a detached `pawl run` for a plan digest or run ID, and return its identity.
 
         Raises:
             PawlError: The process could not be started.
         """
-        if self.is_alive(state_dir):
-            return
-        argv = [sys.executable, "-m", "pawl", "run", plan_or_run, "--config", str(config)]
-        argv += ["--no-resume"]  # An operator can pause the run while the process starts.
+        # An operator can pause the run while the process starts.
+        arguments = ["run", plan_or_run, "--config", str(config), "--no-resume"]
         try:
             state_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
-            child = start_detached(argv, state_dir / LOG_FILE)
-            self._children.append(child)
-            (state_dir / LAUNCH_FILE).write_text(holder_identity(child.pid), encoding="utf-8")
+            return holder_identity(self.spawn(arguments, state_dir / LOG_FILE))
         except OSError as error:
             raise PawlError(f"`pawl run` could not be started: {error.strerror}") from error
 
-    def is_alive(self, state_dir: Path) -> bool:
-        """Return whether a launched process is alive, even if it is only waiting for a maintenance
-        window."""
-        # Reap exited children, because zombie processes would appear to be alive.
-        self._children = [c for c in self._children if c.poll() is None]
-        return has_launched_process(state_dir)
+    def spawn(self, arguments: list[str], log: Path) -> int:
+        """Start pawl with these arguments, and return its process ID."""
+        self._children.append(start_detached([sys.executable, "-m", "pawl", *arguments], log))
+        return self._children[-1].pid
+
+    def reap(self) -> None:
+        """Remove the zombies of the processes that have exited."""
+        self._children = [child for child in self._children if child.poll() is None]
 
 
-def exited_process_output(state_dir: Path, since: float) -> str:
-    """Return the last output of a process that was launched after `since` (Unix time) and has
-    exited, or "" if there is no such process.
-
-    If the process exited before it wrote to the journal, this output is the only record of the
-    cause.
-    """
+def launch_output(state_dir: Path) -> str:
+    """Return the end of the output of the last launched process. If it was killed or could not open
+    the journal, this is the only record of the cause."""
     try:
-        if has_launched_process(state_dir) or (state_dir / LAUNCH_FILE).stat().st_mtime < since:
-            return ""
-        return (
-            single_line((state_dir / LOG_FILE).read_text("utf-8", "replace"))[-LOG_EXCERPT_CHARS:]
-            or "no output"
-        )
+        output = single_line((state_dir / LOG_FILE).read_text("utf-8", "replace"))
     except OSError:
-        return ""
+        output = ""
+    return output[-LOG_EXCERPT_CHARS:] or "no output"
 
 
 def has_live_runner(lock: LocalLock, run: str) -> bool:
@@ -106,14 +91,3 @@ def active_run_notice(cluster: Cluster) -> str | None:
     return (
         f"a run is in progress ({steps}) and may have stopped components; check it with `pawl runs`"
     )
-
-
-def has_launched_process(state_dir: Path) -> bool:
-    """Return whether a process that a local `Launcher` started for this cluster is still alive.
-
-    Processes on other hosts are not detected; the lock and the Lease prevent concurrent runs.
-    """
-    try:
-        return is_alive_locally((state_dir / LAUNCH_FILE).read_text("utf-8"))
-    except (OSError, UnicodeDecodeError):
-        return False

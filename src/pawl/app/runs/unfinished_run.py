@@ -5,16 +5,16 @@ from __future__ import annotations
 from pathlib import Path
 
 from pawl.app.cluster import Cluster
-from pawl.app.runs.launch import has_live_runner
-from pawl.core.decision.cluster_status import status_of_plan
+from pawl.app.reporting.cluster_facts import plan_facts
+from pawl.app.reporting.journal_summary import JournalSummary
+from pawl.core.decision.cluster_status import cluster_status
 from pawl.core.decision.leftovers import describe_leftovers
 from pawl.core.engine import run_records
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.holder import describe_holder
-from pawl.core.model.plan import ForeignPlan
-from pawl.core.model.run_state import ENDED, resume_command
+from pawl.core.model.run_state import ENDED
 from pawl.core.model.text import single_line
 
 
@@ -55,16 +55,16 @@ async def describe_unfinished_run(cluster: Cluster, state: ClusterState) -> list
                 return lines  # A local run could not continue now.
         if not runs or (view := read_run_state(cluster.journal, runs[0])).outcome in ENDED:
             return lines
-        plan = cluster.journal.plan(view.plan, past=True)
-        alive = has_live_runner(cluster.lock, view.run)
+        summary = JournalSummary(cluster.journal)
+        summary.read()
+        plan, facts = summary.plan(view.plan), plan_facts(cluster, summary, view.plan)
     except (KeyError, PawlError) as error:  # The cluster's status is useful without the journal.
         return [f"The latest run could not be read from the journal: {error}"]
-    status = status_of_plan(plan, view, cluster.clock.now(), cluster.config.policy, alive=alive)
+    status = cluster_status(facts, cluster.clock.now(), cluster.config.policy)
     lines += [f"Run {view.run} is unfinished: {status.done} of {status.steps} steps are done."]
     lines += [f"  {_describe_operator(record)}"] if record and record.run == view.run else []
     lines += [f"  Out of service: {phrase}" for phrase in describe_leftovers(plan, view, state)]
     lines += ["  " + status.why.partition("\n")[0]]
-    command = resume_command(view.run, aborted=bool(view.aborted))
-    if not alive and command not in status.why and not isinstance(plan, ForeignPlan):
-        lines += [f"  To continue, run: {command}"]
+    if status.command:
+        lines += [f"  To continue, run: {status.command}"]
     return lines

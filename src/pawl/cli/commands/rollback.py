@@ -10,6 +10,7 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from pawl.app import wiring
+from pawl.app.operator_commands import record_plan_author
 from pawl.app.reporting.notifications import run_notifications
 from pawl.app.reporting.report import report_on
 from pawl.app.rollback import run_rollback
@@ -146,6 +147,7 @@ async def rollback(
                 file=stream,
             )
             return journal.exit_code()
+        record_plan_author(session, rollback_plan, by=current_operator())
         journal.is_required = True  # The operator may now confirm a repair.
         if not (yes or restore) and output != "json" and rollback_plan.is_repair:
             yes = is_interactive() and await confirm(_repair_question(rollback_plan))

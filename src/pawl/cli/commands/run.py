@@ -17,7 +17,7 @@ import msgspec
 from cyclopts import App
 
 from pawl.app import operator_commands, wiring
-from pawl.app.runs.launch import has_live_runner
+from pawl.app.reporting.cluster_facts import read_status
 from pawl.app.runs.selection import (
     load_plan,
     require_same_cluster,
@@ -36,7 +36,7 @@ from pawl.cli.tabular import emit, print_table
 from pawl.core.adapters.config.essentials import load_essential_config
 from pawl.core.decision import approvals
 from pawl.core.decision.activity import current_activity
-from pawl.core.decision.cluster_status import orphaned_run_message
+from pawl.core.decision.cluster_status import ACTIVE, ClusterFacts, ClusterStatus, cluster_status
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import ConfigError, JournalLost, Refused
@@ -142,8 +142,9 @@ def _next_step_hint(session: complete.Session, digest: str) -> str:
         return missing
     later = (approvals.step_blocker(plan, step, view) for step in plan.steps)
     prefix = next((f"later, {request}\n" for request in later if request), "")
-    if has_live_runner(session.lock, run_id):
-        return f"{prefix}{run_id} continues automatically"
+    status = read_status(session)
+    if status.plan == digest and status.kind in (*ACTIVE, "waiting"):
+        return f"{prefix}{view.run or 'the run'} continues automatically"
     if view.run:
         return f"{prefix}next: {resume_command(run_id)}"
     return f"{prefix}next: pawl run {digest[:12]}"
@@ -348,7 +349,7 @@ def print_dry_run(result: DryRunResult, output: str) -> int:
 
 
 async def pause(run: str = "", /, *, reason: str = "", config: ConfigFile = None) -> int:
-    """Pause a run at its next safe point. The current step finishes and no new step starts.
+    """Pause a run at its next safe point. A step that stops there continues when the run does.
 
     For example:
 
@@ -381,6 +382,9 @@ async def abort(run: str = "", /, *, reason: str = "", config: ConfigFile = None
     restore their old versions, if a rollback path is available. The exit code is 0 if all temporary
     changes were reverted, and 4 otherwise.
 
+    If a run still waits for its first maintenance window, pawl cancels it and withdraws the
+    approval of its plan.
+
     For example:
 
         pawl runs abort --reason "wrong window"
@@ -396,6 +400,10 @@ async def abort(run: str = "", /, *, reason: str = "", config: ConfigFile = None
     from pawl.cli.screen import RunScreen, abort_code, stop_on_signals
 
     async with wiring.open_session(config, load=await _loader(run, config)) as session:
+        if not run and (status := read_status(session)).kind == "waiting" and not status.run:
+            operator_commands.cancel(session, status.plan, why=reason, by=current_operator())
+            print(f"canceled plan {status.plan[:12]}; it needs a new approval to run")
+            return 0
         run_id = require_unfinished(session.journal, run)
         try:
             result = await run_service.abort(
@@ -438,37 +446,48 @@ async def runs(
     """
     async with wiring.open_session(config, offline=True) as session:
         views = [read_run_state(session.journal, r) for r in session.journal.runs()]
-        alive = {
-            v.run for v in views if v.outcome not in ENDED and has_live_runner(session.lock, v.run)
-        }
-    if not views:
+        current, now = read_status(session), session.clock.now()
+        statuses = [
+            current
+            if view.run and view.run == current.run
+            else cluster_status(ClusterFacts(latest=view, view=view), now, session.config.policy)
+            for view in views
+        ]
+    if not views and not current.plan:
         sibling_clusters = (p.parent.name for p in session.state_dir.parent.glob("*/journal.db"))
         others = ", ".join(sorted({*sibling_clusters} - {session.state_dir.name}))
         hint = f" for {session.config.cluster} (there are journals for {others})" if others else ""
         print(f"no run yet{hint}; `pawl run` starts one", file=sys.stderr)
     if output == "table" and views:
         columns = ("run", "plan", "started (UTC)", "duration", "steps", "status")
-        print_table([_row(view, alive=view.run in alive) for view in views], columns)
-        if (newest := views[0]).outcome not in ("", *ENDED) and newest.run not in alive:
-            command = resume_command(newest.run, aborted=bool(newest.aborted))
-            print(f"continue with: {command}", file=sys.stderr)
-    elif output != "table":
-        emit([_with_own_rehearsal(view) for view in views], (), output)
+        print_table([_row(*each, now) for each in zip(views, statuses, strict=True)], columns)
+    if output == "table":
+        _print_next_step(current)
+    else:
+        emit([_document(*each) for each in zip(views, statuses, strict=True)], (), output)
     return 0
 
 
-def _with_own_rehearsal(view: RunState) -> RunState:
+def _print_next_step(status: ClusterStatus) -> None:
+    """Print what the table of runs omits: a plan without a run, the concerns and the command."""
+    if status.plan and not status.run:
+        print(f"plan {status.plan[:12]}, {status.kind}: {status.why}", file=sys.stderr)
+    for concern in status.concerns if status.needs_attention else ():
+        print(concern, file=sys.stderr)
+    if status.needs_attention and status.command:
+        print(f"continue with: {status.command}", file=sys.stderr)
+
+
+def _document(view: RunState, status: ClusterStatus) -> dict[str, object]:
     own = {digest: result for digest, result in view.rehearsals.items() if digest == view.plan}
-    return msgspec.structs.replace(view, rehearsals=own)
+    fields = msgspec.structs.asdict(msgspec.structs.replace(view, rehearsals=own))
+    return fields | {"state": status.kind}
 
 
-def _row(view: RunState, *, alive: bool) -> tuple[str, ...]:
+def _row(view: RunState, status: ClusterStatus, now: float) -> tuple[str, ...]:
     started = view.started_at or 0.0
-    activity = current_activity(view, time.time()) or "reading the cluster state"
-    if view.outcome:
-        state = f"{view.outcome}: {view.outcome_why}"
-    else:
-        state = orphaned_run_message(view, alive=alive) or f"running: {activity}"
+    activity = current_activity(view, now) if status.kind == "running" else None
+    state = f"{status.kind}: {activity or status.why}"
     return (
         view.run,
         view.plan[:12],

@@ -204,6 +204,7 @@ async def _reach(
         if options.dry_run:
             from pawl.app.dry_run import simulate_run
 
+            operator_commands.record_preview(session, plan)
             result = await simulate_run(session, plan.digest)
             return journal.exit_code(print_dry_run(result, "table"))
         if options.yes:

@@ -22,7 +22,7 @@ SNAPSHOTS = ("/*-*-[0-9]*.db", "/.*-*.partial", "/.restore-*/")
 STATE_FILES = (
     "/journal.db*",
     "/lock",
-    "/launched",
+    "/launched",  # from pawl 0.5
     "/launched.log",
     "/add-on.log",
     "/hook.*.lock",

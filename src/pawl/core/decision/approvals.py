@@ -53,11 +53,19 @@ def step_blocker(plan: Plan, step: Step, view: RunState) -> str | None:
 
 def approval_request(plan: Plan, step: Step) -> str:
     """Return a message with a step's approval, its consequence and the command that grants it."""
+    return f"{approval_reason(step)} To approve it: pawl approve {plan.digest[:12]} {step.approval}"
+
+
+def approval_reason(step: Step) -> str:
+    """Return a message with a step's approval and its consequence."""
     subject = step.approval_label or step.id
-    return (
-        f"{subject} needs the approval {step.approval}. {consequence(step)} To approve it: "
-        f"pawl approve {plan.digest[:12]} {step.approval}"
-    )
+    return f"{subject} needs the approval {step.approval}. {consequence(step)}"
+
+
+def stopped_for_approval(plan: Plan, view: RunState) -> bool:
+    """Return whether a run's process has exited instead of waiting for the approval of a step."""
+    requests = (approval_request(plan, step) for step in plan.steps if step.approval)
+    return view.outcome == "paused" and any(map(view.outcome_why.startswith, requests))
 
 
 def consequence(step: Step) -> str:

@@ -17,6 +17,13 @@ from pawl.core.model.run_state import RunState, resume_command
 from pawl.core.model.settings.notifiers import NotifierConfig
 from pawl.core.model.text import single_line
 
+_RESULTS = {
+    "problems": "has completed a run with problems",
+    "rolled-back": "was rolled back",
+    "mixed": "has completed a run, and has mixed versions",
+    "done": "is upgraded",
+}
+
 
 class RunAlert(msgspec.Struct, frozen=True, kw_only=True):
     """An event in a run that operators are notified of. It has a `key` for deduplication, a
@@ -48,29 +55,30 @@ class RunNotification(Notification, frozen=True, kw_only=True):
 def alert_for(status: ClusterStatus, view: RunState) -> RunAlert | None:
     """Return the event to notify operators of, based on a cluster's upgrade status, or None if the
     cluster needs no attention."""
-    plan, run = status.plan[:12], status.run
+    plan, run, command = status.plan[:12], status.run, status.command
     if status.kind == "approval":
         name = status.pending_approvals[0]
-        command = f"pawl approve {plan}" + (f" {name}" if name != "plan" else "")
         return RunAlert(
             key=f"{plan} {name}", status=f"waits for the approval {name}", command=command
         )
-    if status.kind == "problems":
-        what = "has completed a run with problems"
-        return RunAlert(key=f"{run} problems", status=what, command=f"pawl report {run}")
+    if status.kind == "approved":
+        what = f"has an approved {'rollback' if status.is_rollback else 'plan'} that nobody started"
+        return RunAlert(key=f"{plan} approved", status=what, command=command)
+    if status.kind == "aborted" and status.needs_attention:
+        what = "needs attention after an abort"
+        return RunAlert(key=f"{run} aborted", status=what, command=command)
     if status.kind in COMPLETED:
-        what = "was rolled back" if status.kind == "rolled-back" else "is upgraded"
-        return RunAlert(key=f"{run} done", status=what, command=f"pawl report {run}")
+        key = f"{run} {'problems' if status.kind == 'problems' else 'done'}"
+        return RunAlert(key=key, status=_RESULTS[status.kind], command=f"pawl report {run}")
     if not (run or plan) or status.kind not in ("paused", "failed", "stopped"):
         return None
+    command = command or resume_command(run or plan)
     if not run:
-        return RunAlert(key=f"{plan} stopped", status="cannot start", command=f"pawl run {plan}")
+        return RunAlert(key=f"{plan} stopped", status="cannot start", command=command)
     if status.kind == "stopped":
-        resume = resume_command(run, aborted=bool(view.aborted))
-        return RunAlert(key=f"{run} stopped {view.epoch}", status="has stopped", command=resume)
+        return RunAlert(key=f"{run} stopped {view.epoch}", status="has stopped", command=command)
     what = "has failed" if status.kind == "failed" else "is paused"
-    key = f"{run} {status.kind} {view.resumes}"
-    return RunAlert(key=key, status=what, command=f"pawl run {run}")
+    return RunAlert(key=f"{run} {status.kind} {view.resumes}", status=what, command=command)
 
 
 def notification(
@@ -90,7 +98,7 @@ def notification(
         notifier=reader.name,
         to=reader.to,
         status=alert.status,
-        why=status.why,
+        why="\n".join((status.why, *status.concerns)),
         command=alert.command,
         link=f"{cluster_url}/plan/{status.plan}"
         if cluster_url and status.kind == "approval"

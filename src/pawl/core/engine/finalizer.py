@@ -16,12 +16,21 @@ from pawl.core.engine.run_scope import RunScope
 from pawl.core.engine.step_runner import ABORT_STEP, RECOVERY_STEP, StepRunner
 from pawl.core.model import run_state
 from pawl.core.model.errors import NEXT_ACTION, ArtifactError, StepFailed, Unreachable
-from pawl.core.model.events import RollbackAdvice, RunEnded, StateObserved
+from pawl.core.model.events import (
+    RollbackAdvice,
+    RunEnded,
+    StateObserved,
+    StopObserved,
+    unresolved_outages,
+)
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.redaction import redact_messages
 from pawl.core.model.run_state import RunState
+from pawl.core.model.typed_text import as_sentence
 from pawl.core.planning.rollback.advice import published_template_notes
 from pawl.core.planning.rollback.progress import next_command
+from pawl.core.rules import diagnosis
+from pawl.core.rules.versions import running
 
 
 class RunFinalizer:
@@ -72,6 +81,7 @@ class RunFinalizer:
         why = _with_notes(why, *pending_hook_notes(self._plan, view, has_ended=has_ended))
         self._watchers.finish()
         await self._steps.applications.finish()
+        self._record.append(self._observation(ctx, outcome))
         digest = self._plan.digest
         if has_ended and digest in dict(view.approvals):
             self._record.append(expired_approvals(digest, self._record.stamp()["at"]))
@@ -80,6 +90,17 @@ class RunFinalizer:
         ended = RunEnded(outcome=outcome, why=why, **self._record.stamp())
         self._record.append(ended)
         return redact_messages(ended)
+
+    def _observation(self, ctx: Context, outcome: str) -> StopObserved:
+        """Return the record from which the cluster's state is displayed until the next run."""
+        state, events = self._cluster.state, ctx.ports.journal.events(self._record.run)
+        causes = diagnosis.diagnose(state) if outcome in ("failed", "paused") else ()
+        return StopObserved(
+            versions=running(state),
+            down=tuple(unresolved_outages(events)),
+            text="\n".join(diagnosis.describe(causes)),
+            **self._record.stamp(),
+        )
 
     async def _try(
         self, cleanup: Callable[[Context], Awaitable[list[str]]], failure: str
@@ -96,7 +117,7 @@ class RunFinalizer:
 
         A half-completed step is completed first, so that no component is left stopped.
         """
-        step = self._steps.internal_step(ABORT_STEP)
+        step, why = self._steps.internal_step(ABORT_STEP), as_sentence(why)
         notes: list[str] = []
 
         async def revert(ctx: Context) -> str:

@@ -25,15 +25,13 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate
-from pawl.core.model.run_state import ENDED
+from pawl.core.model.run_state import ENDED, SUPERSEDED
 from pawl.core.model.version import Version, release_prefix
 from pawl.core.ports.journal import Journal
 from pawl.core.report.verdict import describe_goal
 from pawl.core.rules.rollback_history import trusted
 
 CONFIG_MAP = "pawl-history"
-SUPERSEDED = "a later run"
-"""The actor in the `Aborted` event of a run that another one has superseded."""
 MAX_TEXT_LENGTH = 300
 _COMPONENTS = {
     "kubernetes": ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet"),

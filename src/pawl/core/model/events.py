@@ -6,7 +6,7 @@ so losing it affects reports but not the safety of the cluster.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Literal, TypeVar
 
 import msgspec
@@ -20,6 +20,7 @@ from pawl.core.model.rehearsal import Rehearsal
 from pawl.core.model.verification import BacktestResult, MetricEvaluation, Outcome
 
 E = TypeVar("E", bound="Event")
+RequestState = Literal["waiting", "scheduled", "failed"]
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True, tag_field="event"):
@@ -221,6 +222,55 @@ class Detail(Event, frozen=True, kw_only=True, tag="detail"):
     """
 
 
+class StartRequested(Detail, frozen=True, kw_only=True, tag="start-requested"):
+    """A process wants to start a plan, or to continue its run.
+
+    Attributes:
+        holder: The identity of the process.
+        after_epoch: The epoch of the plan's run, or 0. The next start raises it, which ends the
+            request without a comparison of clocks.
+        state: "waiting" if the process stays until the run starts. "scheduled" if it has exited
+            outside a maintenance window, and a job is expected to call it again.
+        by: The user for whom the web UI has launched the process, or "".
+        error: Why the process has failed.
+    """
+
+    digest: str
+    holder: str
+    after_epoch: int = 0
+    state: RequestState = "waiting"
+    by: str = ""
+    error: str = ""
+
+
+class PlanCanceled(Detail, frozen=True, kw_only=True, tag="plan-canceled"):
+    """An operator has canceled a plan before its run started."""
+
+    digest: str
+    by: str
+    why: str
+
+
+class PlanPreviewed(Detail, frozen=True, kw_only=True, tag="plan-previewed"):
+    """A plan was made only for a dry run."""
+
+    digest: str
+
+
+class StopObserved(Detail, frozen=True, kw_only=True, tag="stop-observed"):
+    """The state in which a run left the cluster when it stopped or ended.
+
+    Attributes:
+        versions: The running versions of each component.
+        down: The applications and components whose outage has not ended.
+        text: The diagnosis of a pause or a failure, if a component was failing.
+    """
+
+    versions: dict[str, tuple[str, ...]]
+    down: tuple[str, ...] = ()
+    text: str = ""
+
+
 class HostStatus(Detail, frozen=True, kw_only=True, tag="host-status"):
     """A host became unreachable, became reachable again, or rebooted (its boot ID changed)."""
 
@@ -415,6 +465,10 @@ AnyEvent = (
     | UnannouncedDowntime
     | VerdictRecorded
     | Detail
+    | StartRequested
+    | PlanCanceled
+    | PlanPreviewed
+    | StopObserved
     | HostStatus
     | Rollback
     | RollbackAdvice
@@ -447,6 +501,13 @@ def outages(events: Iterable[Event]) -> list[Outage]:
     records = (event.outage for event in of_type(events, OutageChanged))
     latest = {(outage.started, outage.subject): outage for outage in records}
     return [latest[key] for key in sorted(latest)]
+
+
+def unresolved_outages(events: Sequence[Event]) -> list[str]:
+    """Return the subjects whose outage has not ended. A workload stands for its Service."""
+    ongoing = (outage for outage in outages(events) if outage.ended is None)
+    names = {o.workloads[0] if len(o.workloads) == 1 else o.subject for o in ongoing}
+    return sorted(names | {each.subject for each in recoveries(events) if each.is_unresolved})
 
 
 def unannounced_changes(events: Iterable[Event]) -> list[UnannouncedChange]:

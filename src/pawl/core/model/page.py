@@ -6,14 +6,17 @@ stylesheet are in the `templates` directory next to this module. The web UI uses
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from pawl.core.model.text import escape_controls
+from pawl.core.model.typed_text import split_typed
 
 if TYPE_CHECKING:
     from jinja2 import Environment
+    from jinja2.runtime import Context
 
 SHARED_TEMPLATES = Path(__file__).parent / "templates"
 
@@ -30,7 +33,7 @@ def render_template(template: Path, /, **values: object) -> str:
 def _environment(directory: Path) -> Environment:
     import jinja2  # Imported lazily, because most commands render no HTML.
 
-    return jinja2.Environment(
+    environment = jinja2.Environment(
         loader=jinja2.FileSystemLoader([directory, SHARED_TEMPLATES]),
         autoescape=True,
         undefined=jinja2.StrictUndefined,
@@ -39,6 +42,23 @@ def _environment(directory: Path) -> Environment:
         lstrip_blocks=True,
         keep_trailing_newline=True,
     )
+    environment.globals["segments"] = jinja2.pass_context(segments)
+    return environment
+
+
+def segments(context: Context, text: str) -> Iterator[tuple[str, bool]]:
+    """Yield the parts of a message for the `prose` macro, each with whether it is code.
+
+    The template's `quoted` has the text that operators have typed, which is left as it is. Its
+    `with_options` is a function that completes the commands in the rest.
+    """
+    with_options = context.get("with_options", str)
+    for part, is_typed in split_typed(text, context.get("quoted", ())):
+        if is_typed or part.count("`") % 2:
+            yield part if is_typed else with_options(part), False
+        else:
+            for index, piece in enumerate(with_options(part).split("`")):
+                yield piece, index % 2 == 1
 
 
 def _escape_control_characters(value: object) -> object:

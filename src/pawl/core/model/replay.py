@@ -139,6 +139,7 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
                 ended_at=None,
                 outcome="",
                 outcome_why="",
+                stopped_as="",
                 waiting="",
                 waiting_since=None,
             )
@@ -241,6 +242,7 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
         case Aborted():
             return replace(_reopen(view), aborted=event.why, aborted_by=event.by)
         case RunEnded():
+            view = replace(view, stopped_as=event.outcome)
             return replace(view, ended_at=event.at, outcome=event.outcome, outcome_why=event.why)
         case HealthChecksStarted():
             checks = view.metric_checks or MetricCheckState()

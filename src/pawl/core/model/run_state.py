@@ -36,6 +36,8 @@ the run."""
 APPLICATION_HEALTH = "application-health"
 """The initiator of a pause for an application regression, and the name of the approval that accepts
 the regression."""
+SUPERSEDED = "a later run"
+"""The actor in the `Aborted` event of a run that another one has superseded."""
 
 
 class Activity(msgspec.Struct, frozen=True, kw_only=True):
@@ -120,6 +122,9 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     ended_at: float | None = None
     outcome: str = ""
     outcome_why: str = ""
+    stopped_as: str = ""
+    """The outcome with which the most recent runner process stopped the run, or "" until it does.
+    Unlike `outcome`, an operator's command does not clear it."""
     steps: dict[str, StepState] = {}
     ends: int = 0
     """The number of times that any step of the run has completed so far."""
@@ -185,6 +190,12 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
     def successors(self) -> set[str]:
         """Return the names of the nodes that the run has added to machine groups."""
         return {n for s in self.steps.values() for n in s.milestones.get(SUCCESSORS, "").split()}
+
+    @property
+    def unaccepted_regressions(self) -> list[str]:
+        """Return the applications for which the run is paused, unless they were accepted."""
+        accepted = self.accepted_regressions
+        return [name for name, healthy in self.regressions.items() if accepted.get(name) != healthy]
 
     def skips(self, action: Action) -> bool:
         """Return whether the action is for a node or a host that the run continues without."""

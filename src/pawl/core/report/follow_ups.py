@@ -23,6 +23,7 @@ from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.similar_findings import merge_similar
 from pawl.core.report.incidents import incidents
+from pawl.core.report.story import Story
 from pawl.core.report.temporary_changes import TemporaryChangeRow
 
 
@@ -33,6 +34,7 @@ def follow_ups(
     *,
     completed: bool,
     repairs: Sequence[tuple[Plan, Sequence[AnyEvent]]] = (),
+    story: Story | None = None,
 ) -> tuple[str, ...]:
     """Return what the operator still has to do after a run, the most urgent task first.
 
@@ -42,13 +44,17 @@ def follow_ups(
         changes: The run's temporary changes.
         completed: Whether every step of the plan has completed.
         repairs: The plan and the journal of each repair that the run continues.
+        story: The story, if the run is a rollback or was rolled back.
     """
-    tasks = [
+    tasks = [story.next_step] if story else []
+    if story and not plan.is_rollback:  # The rollback has made the upgrade's other tasks obsolete.
+        return (*tasks, *_credential_tasks(events))
+    tasks += [
         f"Restore SSH access to host {i.subject}. It was still unreachable when the run ended."
         for i in incidents(plan, events)
         if i.kind == "lost host" and i.until is None
     ]
-    if not completed:
+    if not (completed or story):
         tasks.append(_next_command(events))
     if open_changes := [f"{c.kind} {c.target}" for c in changes if c.reverted_at is None]:
         task = f"Revert the temporary changes that remain: {abbreviate(open_changes, 5)}."
@@ -80,15 +86,18 @@ def follow_ups(
     if completed and codes:
         kind = "rollback" if plan.is_rollback else "upgrade"
         tasks.append(f"Remove the waivers that only this {kind} needed: {abbreviate(codes, 5)}.")
-    effects = [e.effect for _, journal in runs for e in of_type(journal, EffectDone)]
+    return (*tasks, *_credential_tasks([e for _, journal in runs for e in journal]))
+
+
+def _credential_tasks(events: Sequence[AnyEvent]) -> Iterator[str]:
+    effects = [e.effect for e in events if isinstance(e, EffectDone)]
     if "renew-certificates" in effects:
-        tasks.append("Replace your copies of admin.conf. They keep their old expiry date.")
+        yield "Replace your copies of admin.conf. They keep their old expiry date."
     if "snapshot" in effects:
-        tasks.append(
+        yield (
             "Protect the etcd snapshots in backup.directory, because they contain every Secret. "
             "Delete them when you no longer need them for a rollback."
         )
-    return tuple(tasks)
 
 
 def _remaining_workers(plan: Plan, events: Sequence[AnyEvent]) -> Iterator[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 from pawl.core.model.page import render_template
@@ -25,16 +26,28 @@ _TEMPLATES = Path(__file__).parent / "templates"
 _RESULT_CLASSES = {True: "good", False: "bad", None: "open"}
 
 
-def render(report: Report, stylesheet: str = "") -> str:
-    """Return the report as an HTML document. `stylesheet` is a URL that replaces the inline styles,
-    which the web UI's content security policy forbids."""
-    checks = report.metric_checks
+def render(report: Report, cluster_url: str = "", with_options: Callable[[str], str] = str) -> str:
+    """Return the report as an HTML document.
+
+    Args:
+        report: The report.
+        cluster_url: The cluster's page, if the web UI serves the report. It then links to other
+            pages, and has no inline styles, which the content security policy forbids.
+        with_options: Completes the pawl commands in a text.
+    """
+    checks, story = report.metric_checks, report.story
     return render_template(
         _TEMPLATES / "report.html",
         title=f"{report.cluster}: {report.goal}",
-        stylesheet=stylesheet,
+        stylesheet="/static/page.css" if cluster_url else "",
+        cluster=report.cluster,
+        cluster_url=cluster_url,
+        with_options=with_options,
+        quoted=report.quoted,
+        story=story.rows() if story else (),
+        other_runs=story.other_runs(report.run) if story else (),
         byline=_byline(report),
-        verdict=report.verdict.summary,
+        verdict=report.verdict.lines,
         verdict_class=_RESULT_CLASSES[report.verdict.ok],
         applications=application_table(report.applications, report.start),
         redundancy=report.redundancy.sentence(),

@@ -15,6 +15,7 @@ from pawl.core.model.events import AnyEvent, HostStatus, Rollback
 from pawl.core.model.holder import describe_holder
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import counted
+from pawl.core.model.typed_text import is_operator
 
 Kind = Literal[
     "outage",
@@ -206,7 +207,8 @@ def _run_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
                 until = _next_event_time(
                     events, index, lambda e: isinstance(e, journal.Resumed | journal.Aborted)
                 )
-                why = event.why if until is None else _without_commands(event.why)
+                is_verbatim = until is None or is_operator(event.by)
+                why = event.why if is_verbatim else _without_commands(event.why)
                 yield run_incident("pause", event.at, until, f"Paused by {event.by}: {why}")
             case journal.Aborted():
                 yield run_incident(

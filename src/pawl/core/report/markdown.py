@@ -49,6 +49,15 @@ def _verdict(report: Report) -> list[str]:
     return [f"**{first}**", "", *(f"- {line}" for line in others), ""]
 
 
+def _story(report: Report) -> list[str]:
+    if not report.story:
+        return []
+    lines = [f"- **{label}:** {markdown(text)}" for label, text in report.story.rows()]
+    for relation, link in report.story.other_runs(report.run):
+        lines.append(f"- **{relation}:** {markdown(link.goal)} ({code(f'pawl report {link.run}')})")
+    return [*lines, ""]
+
+
 def _tasks(report: Report) -> list[str]:
     tasks = [f"- [ ] {with_commands(task)}" for task in report.follow_ups]
     return ["## Follow-up tasks", "", *tasks, ""] if tasks else []
@@ -67,6 +76,7 @@ def render(report: Report, *, summary: bool = False, verdict: bool = True) -> st
         f"resumed {counted(report.resumed, 'time')}.",
         "",
     ]
+    lines += _story(report)
     indicators, *other_tables = tables(report)
     if not summary:
         lines += _tasks(report)

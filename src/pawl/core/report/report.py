@@ -43,6 +43,7 @@ from pawl.core.model.plan import Plan
 from pawl.core.model.pod_network import TEST_EFFECT
 from pawl.core.model.probe_records import Interval
 from pawl.core.model.rehearsal import Rehearsal
+from pawl.core.model.typed_text import quotations
 from pawl.core.model.verification import MetricEvaluation
 from pawl.core.model.verification import Outcome as PackOutcome
 from pawl.core.report import end_state
@@ -63,6 +64,7 @@ from pawl.core.report.redundancy import (
     unplanned_etcd_outages,
     with_member_hosts,
 )
+from pawl.core.report.story import Story
 from pawl.core.report.temporary_changes import TemporaryChangeRow, list_temporary_changes
 from pawl.core.report.tracks import Track, tracks_from_actions
 from pawl.core.report.verdict import (
@@ -175,6 +177,10 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     kubespray_inventory: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """The YAML lines to commit to Kubespray's inventory, if the run has completed."""
     rehearsal: Rehearsal | None = None
+    story: Story | msgspec.UnsetType = msgspec.UNSET
+    """How an upgrade and its rollback relate, if the run is one of them."""
+    quoted: tuple[str, ...] = ()
+    """The reasons that operators have typed, as the report's other texts quote them."""
 
     @property
     def seconds(self) -> float:
@@ -208,6 +214,7 @@ def build(
     measured: ProbeResults | None,
     rehearsal: Rehearsal | None = None,
     repairs: Sequence[tuple[Plan, Sequence[AnyEvent]]] = (),
+    story: Story | None = None,
 ) -> Report:
     """Build the report for one run.
 
@@ -239,6 +246,9 @@ def build(
     failed = gates.why if gates and gates.verdict == "fail" else ""
     observed = RunOutages(plan, run_events)
     applications, windows = observed.downtime(measured), observed.announced_windows()
+    is_rolled_back = story is not None and not plan.is_rollback
+    if story and is_rolled_back:
+        applications = story.with_recoveries(applications)
     availability = []
     if applications or plan.source.versions.get(API_SERVER):  # not a standalone etcd cluster
         availability.append(availability_indicator(applications, run_events, windows["watch"]))
@@ -261,7 +271,9 @@ def build(
     were_down = recoveries(run_events)
     recovery = end_state.recovery_indicator(were_down, started.at)
     expiry = next_expiry(after) if after else ""
-    needs_inventory_lines = outcome == "done" and not is_inventory_updated(plan, run_events)
+    needs_inventory_lines = outcome == "done" and not (
+        is_rolled_back or is_inventory_updated(plan, run_events)
+    )
     ended_as = ended.outcome if ended else ""
     return Report(
         cluster=plan.cluster,
@@ -301,7 +313,7 @@ def build(
             *pod_network_notes(run_events),
             *filter(None, [summarize_drains(drains)]),
             *(f"{f.subject}: {f.message}" for f in plan.findings if f.has(Trait.LIMITS_ROLLBACK)),
-            *(_rollback_note(events) if outcome != "done" else []),
+            *(_rollback_note(events) if outcome != "done" and not is_rolled_back else []),
         ),
         drained=drains,
         metric_checks=gates,
@@ -309,10 +321,12 @@ def build(
         incidents=tuple(unplanned),
         redundancy=redundancy(plan, run_events, measured, lost_hosts, hosts),
         follow_ups=follow_ups(
-            plan, run_events, changes, completed=outcome == "done", repairs=repairs
+            plan, run_events, changes, completed=outcome == "done", repairs=repairs, story=story
         ),
         kubespray_inventory=plan.kubespray_inventory if needs_inventory_lines else msgspec.UNSET,
         rehearsal=rehearsal,
+        story=story or msgspec.UNSET,
+        quoted=tuple(sorted(quotations(run_events))),
     )
 
 

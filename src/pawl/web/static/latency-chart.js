@@ -9,8 +9,8 @@
     const response = await fetch(container.dataset.src).catch(() => null);
     if (!response || !response.ok) return;
     const { at, zone, ...probes } = await response.json();
-    if (at.length < 2) return;
-    container.hidden = false;
+    container.hidden = at.length < 2;
+    if (container.hidden) return;
     const names = Object.keys(probes);
     const data = [at, ...Object.values(probes)];
     if (chart && chart.series.length === data.length) return chart.setData(data);
