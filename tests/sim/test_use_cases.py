@@ -8,6 +8,7 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
+from pawl.app import operator_commands
 from pawl.app.operator_commands import approve, pause
 from pawl.app.planning.goal import Goal
 from pawl.app.planning.plan import plan
@@ -18,7 +19,7 @@ from pawl.app.runs.progress import Progress, RunResult
 from pawl.core.engine.effects import Effect
 from pawl.core.engine.runner import StopRequest
 from pawl.core.model.errors import JournalLost, Refused
-from pawl.core.model.events import AnyEvent, StepDone
+from pawl.core.model.events import AnyEvent, StepDone, StopObserved
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.planning import render
@@ -87,6 +88,27 @@ async def test_paused_run_resumes_and_reports_its_progress() -> None:
     first, *steps = recorder.steps
     assert first != "0 done"
     assert steps[-1] == "verify"
+
+
+@pytest.mark.parametrize(("command", "outcome"), [("resume", "done"), ("abort", "aborted")])
+@virtual
+async def test_command_takes_effect_if_the_run_has_just_decided_to_pause(
+    command: str, outcome: str
+) -> None:
+    """The run still appears to be executing, so the operator starts no other process."""
+    session = SimCluster().session()
+
+    class LateOperator(Progress):
+        def event(self, event: AnyEvent) -> None:
+            if isinstance(event, StopObserved) and not sent:
+                sent.append(getattr(operator_commands, command)(session, by="ana"))
+
+    sent, upgrade_plan = list[str](), await plan(session, ETCD)
+    approve(session, upgrade_plan, by="ana")
+    hook = PauseAtFirstStop(session)
+    result = await run(session, upgrade_plan, hook=hook, progress=LateOperator())
+    assert result.ended
+    assert (sent, result.ended.outcome) == ([result.run], outcome)
 
 
 @virtual

@@ -59,6 +59,7 @@ class Browser:
         }
         capabilities = {"browserName": "chrome", "goog:chromeOptions": options}
         capabilities["goog:loggingPrefs"] = {"browser": "ALL"}
+        capabilities["timeouts"] = {"script": 170_000}  # axe is slow on a long page.
         self._session = ""
         created = self._request("POST", "/session", {"capabilities": {"alwaysMatch": capabilities}})
         self._session = f"/session/{created['sessionId']}"

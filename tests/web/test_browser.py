@@ -16,7 +16,7 @@ import httpx2
 import pytest
 
 from pawl.core.engine.run_journal import read_run_state
-from pawl.core.model.events import StepDone
+from pawl.core.model.events import PlanAuthor, StepDone
 from support.browser import HAS_CHROMEDRIVER, Browser, driver, wait_for_url
 from support.ports import free_port
 from support.sites import ROLES, Site, served_files
@@ -41,6 +41,7 @@ class WebUi:
 def _sites(at: Path) -> dict[str, Site]:
     june = {"window": [{"rule": "FREQ=MONTHLY;BYMONTHDAY=1;BYHOUR=22", "duration": 28800}]}
     pays = Site(at, "prod-pay-1").planned()
+    pays.journal.append(PlanAuthor(at=time.time(), run="", digest=pays.plan.digest, by="ana"))
     geo = Site(at, "prod-geo-3").planned().approved("plan", *POINTS_OF_NO_RETURN)
     geo.with_started_run(geo.steps_before("upgrade/worker-2"), alive=False)
     geo.ended(

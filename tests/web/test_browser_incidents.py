@@ -261,7 +261,7 @@ def test_incident_needs_attention_and_its_reports_tell_one_story(
             tab.inspect(name)
             assert browser.text(".verdict .facts").split() == story.split()
             assert "not recovered" not in browser.text()
-            assert "pawl rollback" not in browser.text()
+            assert not re.search("pawl rollback|rollback is available", browser.text())
             assert browser.text(".verdict + .card h2") == "Follow-up tasks"
             browser.click(".verdict a")
             browser.until(f"Run {other} ·", ".meta")

@@ -126,7 +126,7 @@ def _commands(
         purpose = f"{path.description} {first}This command previews the rollback:"
         commands.append(Command("Rollback", purpose, f"pawl rollback {view.run}"))
     if status.needs_attention and status.kind in ("aborted", "problems", "rolled-back"):
-        purpose = "Once this is handled, accept the run. The cluster then needs no attention:"
+        purpose = "An accepted run no longer needs attention, or blocks other clusters:"
         commands.append(Command("Acceptance", purpose, accept_command(view.run)))
     return commands
 

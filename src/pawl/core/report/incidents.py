@@ -72,9 +72,10 @@ def summary(run_incidents: Sequence[Incident]) -> str:
 
 
 def _without_commands(why: str) -> str:
-    """Return the reason for a resolved incident without the sentences that suggest a command."""
+    """Return the reason for a resolved incident without the sentences that give advice."""
     cause, *others = re.split(r"(?<=\.)(?= [A-Z`])|(?=\n)", why)
-    return cause + "".join(sentence for sentence in others if "`pawl " not in sentence)
+    advice = re.compile("`pawl |A rollback is available")
+    return cause + "".join(sentence for sentence in others if not advice.search(sentence))
 
 
 def _next_event_time(

@@ -95,7 +95,7 @@ def test_successful_verdict_claims_only_the_measured_writes() -> None:
 def test_tasks_and_indicators_directly_follow_the_verdict() -> None:
     report = _measured(before=5.0, during=5.0)
     page = html.render(report)
-    assert page.index('class="tiles"') < page.index("<h2")
+    assert page.index("verdict ") < page.index("<h2>Follow-up") < page.index('class="tiles"')
     assert markdown.render(report).split("\n## ")[2].startswith("Indicators")
     assert markdown.render(report).split("\n## ")[1].startswith("Follow-up tasks")
 
