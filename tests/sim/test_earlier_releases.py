@@ -126,7 +126,7 @@ async def test_web_ui_shows_and_aborts_an_unfinished_run() -> None:
     (directory / "pawl.yaml").write_text(yaml.safe_dump(drill.settings))
     with closing(SqliteJournal(directory / "state/journal.db")) as journal:
         (digest,) = journal.plans()
-    form = {"plan": digest, "run": run, "why": "pawl was updated"}
+    form = {"plan": digest, "run": run, "reason": "pawl was updated"}
     async with signed_in_client(directory.parent, launcher) as client:
         page = await client.get("/cluster/sim")
         assert f"cannot resume run {run}" in page.text

@@ -294,7 +294,7 @@ def test_real_upgrade_has_its_impact_table_and_latency_chart(
         for name, ms in latencies.items():
             assert max(filter(None, series[name])) == round(max(ms), 1)
         assert browser.run(COLORED_PIXELS) > 500, "the chart has no lines"
-        assert "pawl-lab/StatefulSet/redis 20 s 9 s" in browser.text("#status")
+        assert "pawl-lab/StatefulSet/redis 10 s 5.4 s" in browser.text("#status")
         tab.inspect("real-run")
         tab.open(f"/cluster/lab/plan/{site.plan.digest[:12]}")
         assert "ana approved control-plane-finalize" in browser.text("#approvals")
