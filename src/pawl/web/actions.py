@@ -74,7 +74,7 @@ def perform_action(
     if action in ("accept", "resume") and form.get("resumes") != str(cluster.view.resumes):
         raise _outdated(cluster, "The run has been resumed")
     if action in NEEDS_REASON and not why:
-        raise PawlError("Nothing was changed, because this action needs a reason. Enter one.")
+        raise PawlError("This action needs a reason. Enter one, and try again.")
     match action:
         case "run-now":
             operator_commands.run_now(session, cluster.summary.plan(status.plan), why=why, by=by)
