@@ -15,6 +15,7 @@ from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
 from pawl.core.scheduling import predict
 from pawl.simulator.kubernetes.pods import Deployment
+from support.sampling import full
 from support.sim.aws import AwsCluster, SimTargetGroup
 from support.sim.groups import assert_settled
 from support.sim.harness import (
@@ -225,7 +226,12 @@ async def test_unready_canary_gets_no_traffic_behind_a_tcp_check() -> None:
 
 @pytest.mark.parametrize(
     ("count", "zones", "seed"),
-    [(3, "abc", 0), (3, "abc", 1), (3, "abc", 2), (4, "abc", 0), (6, "abc", 1), (2, "ab", 2)],
+    [
+        (3, "abc", 2),
+        (4, "abc", 0),
+        (2, "ab", 2),
+        *(full(count, "abc", seed) for count in (3, 5, 6) for seed in range(3, 7)),
+    ],
 )
 @virtual
 async def test_zones_are_balanced_after_a_rollout(count: int, zones: str, seed: int) -> None:
@@ -244,6 +250,7 @@ async def test_zones_are_balanced_after_a_rollout(count: int, zones: str, seed: 
     assert not any("after planning" in getattr(e, "note", "") for e in cluster.journal.entries)
 
 
+@pytest.mark.full
 @virtual
 async def test_crash_around_every_effect_keeps_the_zones_and_the_targets() -> None:
     cluster = AwsCluster("control-plane", "worker", workloads=False)
@@ -265,10 +272,11 @@ async def test_crash_around_every_effect_keeps_the_zones_and_the_targets() -> No
         assert (list(cluster.aws.zone_sizes(name).values()), group.launches) == ([1, 1, 1], 3)
 
 
+@pytest.mark.parametrize("zones", ["ab", "abc"])
 @virtual
-async def test_zones_are_not_rebalanced_while_a_run_is_paused() -> None:
-    cluster = workers(3)
-    cluster.aws.spread("web", "abc", 1)
+async def test_zones_are_not_rebalanced_while_a_run_is_paused(zones: str) -> None:
+    cluster = workers(len(zones), workloads=False)
+    cluster.aws.spread("web", zones, 1)
     plan, group = await plan_for(cluster, IMAGE), cluster.aws.groups["web"]
 
     class Pausing(EffectRecorder):

@@ -527,6 +527,9 @@ class AwsObserver(SimObserver):
             balancer=balancer,
             groups=groups,
             hosts=tuple(h for h in state.hosts if h.name in there),
+            nodes=tuple(
+                n if n.host in there else msgspec.structs.replace(n, host="") for n in state.nodes
+            ),
             api_servers=tuple(a for a in state.api_servers if a.host in there),
             controllers=tuple(c for c in state.controllers if c.host in there),
             unread=(*(u for u in state.unread if _source_exists(u, there)), *unread),

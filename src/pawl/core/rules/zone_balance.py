@@ -19,7 +19,8 @@ from pawl.core.model.facts.groups import Group, Machine
 
 def has_zones(group: Group) -> bool:
     """Return whether the order of a group's deletions decides how its zones are balanced."""
-    return group.surges and len({m.zone for m in group.active}) > 1
+    zones = {*group.zones, *(m.zone for m in group.active if m.zone)}
+    return group.surges and group.size > 1 and len(zones) > 1
 
 
 def next_to_delete(group: Group, old: Sequence[Machine]) -> Machine:

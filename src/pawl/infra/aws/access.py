@@ -12,6 +12,7 @@ from typing import Protocol
 from pawl.core.model.facts.groups import Group
 from pawl.core.model.settings.config import Config
 from pawl.infra.aws.api import ACCESS_DENIED_CODES, Aws, AwsError
+from pawl.infra.aws.groups import describe
 
 NO_INSTANCE = "i-00000000000000000"
 
@@ -56,7 +57,8 @@ class AwsAccess:
             is_denied = group.surges and await _is_denied(
                 aws("autoscaling", "update_auto_scaling_group", **name)
             )
-            if not is_denied and "Launch" not in group.settings.get("suspended", "").split():
+            # The observation can be minutes old, and a suspended process must stay suspended.
+            if not is_denied and "Launch" not in (await describe(aws, config.asg)).suspended:
                 is_denied = await _is_denied(
                     aws("autoscaling", "resume_processes", **name, ScalingProcesses=["Launch"])
                 )

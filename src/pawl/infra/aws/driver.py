@@ -189,6 +189,7 @@ class AsgDriver(Attachments):
                 )
                 for i in group.instances
             ),
+            zones=group.zones,
             balancers=await self.balancers(group.balancers, fresh=fresh),
             problems=(
                 *problems.setting_problems(group),

@@ -123,6 +123,7 @@ class Group(Fact, frozen=True, kw_only=True):
         settings: The current values of the settings that `GroupDriver.hold` and `surge` change,
             apart from the size. Only the driver interprets them. They contain no secrets.
         balancers: Its load balancers. A driver that lists one implements `BalancedDriver`.
+        zones: The zones over which its provider balances it, including those without a machine.
     """
 
     name: str
@@ -137,6 +138,7 @@ class Group(Fact, frozen=True, kw_only=True):
     settings: dict[str, str] = {}
     problems: tuple[GroupProblem, ...] = ()
     balancers: tuple[GroupBalancer, ...] = ()
+    zones: tuple[str, ...] = ()
 
     @property
     def active(self) -> tuple[Machine, ...]:

@@ -48,7 +48,9 @@ async def to_leave(ctx: Context, control: GroupControl) -> list[GroupBalancer]:
     """Return the load balancers that the old machine must leave. If it is down, their health checks
     have already removed it, and waiting would only delay the repair."""
     group, host = await control.describe(), control.record.machine.name
-    component = ctx.state.node_on(host) if group.role == "worker" else ctx.state.api_server(host)
+    # The node of a terminating machine has no host.
+    node = ctx.state.node_on(host) or ctx.state.node(control.record.node)
+    component = node if group.role == "worker" else ctx.state.api_server(host)
     if component is None or not component.ready:
         return []
     return other_balancers(group, ctx.ports.config.load_balancer)
