@@ -29,6 +29,7 @@ from support.lab import discovery
 from support.lab.api_user import ApiUser
 from support.lab.fault_injection import QUICK, merged
 from support.lab.health import wait_until_healthy
+from support.lab.journal_checks import may_fail
 from support.lab.machines import LabMaker
 from support.lab.pawl_process import Event, Pawl, PawlRun
 from support.lab.version_results import record
@@ -128,6 +129,7 @@ def test_upgrade_survives_a_failed_join_and_a_kill(lab: Lab, pawl: Pawl) -> None
     pawl.plan("--to", NEW, "--etcd", NEW_ETCD)
     with independent_client(lab) as user:
         LabGroup(lab, "control-plane").break_next_member()
+        may_fail("/replace/")
         with short_join_timeout(pawl.config):
             failed = PawlRun(pawl)
             assert failed.finish() != 0

@@ -73,6 +73,8 @@ async def test_one_rollout_upgrades_kubernetes_and_etcd() -> None:
     assert_runs(cluster, NEW, NEW_ETCD)
     assert cluster.world.etcd.cluster == Minor(3, 6)
     assert membership_changes(cluster) == ["promote-member", "remove-member", "remove-machine"] * 3
+    verbs = [c.verb for c in cluster.world.changes if c.verb.startswith("remove-")]
+    assert verbs == ["remove-from-balancer", "remove-member", "remove-machine"] * 3
     assert changes(cluster, "kubeadm-upgrade")[0] == f"runner kube-proxy {NEW}"
     assert build_plan(cluster, UPGRADE).steps[0].id == "verify"
 
@@ -229,17 +231,32 @@ async def test_member_with_another_id_than_the_planned_one_is_kept() -> None:
     assert membership_changes(cluster) == ["promote-member"]
 
 
+@virtual
+async def test_machine_returns_to_the_load_balancer_if_its_member_must_stay() -> None:
+    cluster = new_cluster()
+    world, plan = cluster.world, build_plan(cluster, UPGRADE)
+
+    def break_successor() -> None:
+        world.excused.add(f"{GROUP}-new-1")
+        world.crashing.add(("etcd", NEW_ETCD))
+        world.crash_loop(world.hosts[f"{GROUP}-new-1"], "etcd")
+
+    hook = At("after", "remove-from-balancer", break_successor)
+    assert (await run_plan(cluster, plan, hook=hook)).outcome != "done"
+    assert all(cluster.state().is_serving(f"cp-{n}") for n in (1, 2, 3))
+
+
 KILLS = [
     "/".join(case)
     for case in product(
         ("surge", "no-surge", "failed-join"),
         ("before", "after"),
-        ("surge", "add-to-balancer", "remove-member", "retire-machine"),
+        ("surge", "add-to-balancer", "remove-from-balancer", "remove-member", "retire-machine"),
         ("1", "2", "3"),
         ("resume", "abort", "rollback", "no-journal"),
     )
     if case[0] != "no-surge" or case[2] in ("remove-member", "retire-machine")
-    if case[0] != "failed-join" or (case[3] == "1" and case[2] != "add-to-balancer")
+    if case[0] != "failed-join" or (case[3] == "1" and "balancer" not in case[2])
 ]
 
 
@@ -248,6 +265,7 @@ KILLS = [
     sampled(
         KILLS,
         "surge/after/remove-member/1/abort",
+        "surge/after/remove-from-balancer/1/resume",
         "surge/after/surge/2/rollback",
         "no-surge/after/remove-member/3/no-journal",
         "failed-join/after/remove-member/1/resume",

@@ -417,10 +417,11 @@ def converge(
     step_id: str = "",
 ) -> None:
     """Add the step that waits for the cluster version of `target`."""
+    ids = "" if draft.config.has_joining_members else " and their original IDs"
     draft.add(
         step_id or f"etcd/{target}/converge",
         ConvergeEtcd(minor=str(target.minor_line), down=down),
-        why="Waits until all members report the same cluster version and their original IDs.",
+        why=f"Waits until all members report the same cluster version{ids}.",
         phase=phase,
         keep=keep,
     )

@@ -34,7 +34,7 @@ from pawl.core.steps.groups.deletion_checks import (
     machine_conditions,
     member_conditions,
 )
-from pawl.core.steps.groups.successor import POLL_SECONDS, unhealthy_reason
+from pawl.core.steps.groups.successor import POLL_SECONDS, add_backend, unhealthy_reason
 from pawl.core.steps.node_checks import DRAINED, has_no_local_data, has_no_pods
 
 LOST_SECONDS = 90.0
@@ -97,6 +97,8 @@ async def return_to_service(ctx: Context, action: ReplaceMachine, control: Group
     await balancers.rejoin(ctx, control)
     server = (await observe_cluster(ctx)).api_server(action.host)
     if server and server.ready:
+        if membership.is_stacked(ctx, action.role):  # `_disconnect_clients` may have deleted it.
+            await add_backend(ctx, control.record.machine)
         await api_server.enter_balancer(ctx, action.host)
     if action.node:
         await uncordon(ctx, action.node)
@@ -187,6 +189,7 @@ async def _deletion(
             checks = [*has_left, *member_conditions(ctx, action, control, member.member_id)]
             if not before.retiring:
                 checks.insert(0, partial(membership.is_approved, ctx, member.member_id))
+            await _disconnect_clients(ctx, action.host, checks)
             async with membership.removal(ctx, member, checks):
                 is_permitted = True
         async with gate.destructive(ctx, "retire-machine", action.host, conditions, on_host=False):
@@ -196,6 +199,18 @@ async def _deletion(
         if not is_permitted:
             await control.update(retiring=before.retiring)
         raise
+
+
+async def _disconnect_clients(ctx: Context, host: str, conditions: list[gate.Check]) -> None:
+    """Delete the drained backend of a working API server, which closes its remaining connections.
+    Without its etcd member, the server would leave their requests unanswered until it stops."""
+    balancer, entry = ctx.ports.balancer, ctx.state.balancer_member(host)
+    server = ctx.state.api_server(host)
+    if balancer and entry and entry.admin != "ready" and server and server.ready:
+        async with gate.destructive(
+            ctx, "remove-from-balancer", entry.name, conditions, on_host=False
+        ) as permit:
+            await balancer.remove(entry.name, permit.epoch)
 
 
 async def _release_node_name(ctx: Context, control: GroupControl) -> None:

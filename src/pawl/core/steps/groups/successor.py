@@ -202,18 +202,23 @@ async def enter_service(ctx: Context, action: GroupAction, new: Machine) -> None
     if role == "etcd" or membership.is_stacked(ctx, role):
         await etcd_health.wait_until_caught_up(ctx, new.name)
     if role == "control-plane":
-        balancer = ctx.ports.balancer
-        if balancer and await api_server.balancer_entry(balancer, new.name, ctx.state) is None:
-            async with ctx.effect("add-to-balancer", new.name, on_host=False) as epoch:
-                await balancer.add(new.name, new.address, epoch)
-            # A new backend is disabled, and `enter_balancer` ignores a server that is not listed.
-            unlisted = f"the load balancer does not list {new.name}, although pawl has added it."
-            await ctx.until(
-                lambda state: None if state.balancer_member(new.name) else unlisted,
-                seconds=ctx.policy.recovery_timeout,
-                parts=frozenset({"balancer"}),
-            )
+        await add_backend(ctx, new)
         await api_server.enter_balancer(ctx, new.name)
+
+
+async def add_backend(ctx: Context, machine: Machine) -> None:
+    """Add a disabled backend for a machine's API server, unless the load balancer has one."""
+    balancer, name = ctx.ports.balancer, machine.name
+    if balancer and await api_server.balancer_entry(balancer, name, ctx.state) is None:
+        async with ctx.effect("add-to-balancer", name, on_host=False) as epoch:
+            await balancer.add(name, machine.address, epoch)
+        # `enter_balancer` ignores a server that is not listed.
+        unlisted = f"the load balancer does not list {name}, although pawl has added it."
+        await ctx.until(
+            lambda state: None if state.balancer_member(name) else unlisted,
+            seconds=ctx.policy.recovery_timeout,
+            parts=frozenset({"balancer"}),
+        )
 
 
 async def check_node(ctx: Context, action: ReplaceMachine, new: Machine) -> str:
