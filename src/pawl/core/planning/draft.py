@@ -327,6 +327,7 @@ class Draft:
         why: str,
         condition: CheckpointCondition | None = None,
         seconds: float | None = None,
+        phase: Phase | None = None,
     ) -> None:
         """Add a soak. By default, it lasts as long as `policy.soak` specifies for its scope."""
         policy = self.config.policy.soak
@@ -335,7 +336,7 @@ class Draft:
             by_scope = {"etcd": policy.etcd, "control-plane": policy.control_plane / 2}
             seconds = by_scope.get(scope, policy.node)
         action = Soak(scope=scope, seconds=seconds, condition=condition)
-        self.add(step_id, action, phase=_SOAK_PHASES[scope], why=why)
+        self.add(step_id, action, phase=phase or _SOAK_PHASES[scope], why=why)
 
     def soak_finalized(self, target: Version) -> None:
         """Add the soak in which the whole control plane first behaves like `target`."""

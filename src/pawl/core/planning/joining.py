@@ -114,8 +114,7 @@ def approve_last_member(draft: Draft, host: str) -> None:
     has_soaked = isinstance(draft.steps[-1].action, Soak)
     if len(draft.state.voters) > 1 and member.healthy and not has_soaked:
         why = "Monitors the cluster while one member keeps etcd's old cluster version."
-        action = Soak(scope="etcd", seconds=draft.config.policy.soak.etcd)
-        draft.add(f"etcd/{release}/last-member/soak", action, phase="control-plane", why=why)
+        draft.soak(f"etcd/{release}/last-member/soak", "etcd", why, phase="control-plane")
     consequence = (
         f"Once the last old member is removed, etcd's cluster version is {release.minor_line}. "
         f"{membership.NO_DOWNGRADE}"
