@@ -84,6 +84,8 @@ nav:
           - how-to/gitops.md
           - how-to/terraform.md
           - how-to/aws.md
+          - how-to/aws-trial.md
+          - how-to/cloudformation.md
           - how-to/kops.md
           - how-to/group-commands.md
           - how-to/many-clusters.md

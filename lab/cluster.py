@@ -175,6 +175,9 @@ class Lab:
             _in_parallel(lambda m: self.machine(m.name).wait_ssh(), machines)
         if lab.layout == "bare":
             return lab
+        if lab.cloudformation and not account.Account(self.dir).environment_file.exists():
+            account.Account(self.dir).create()
+            return lab
         with self.dir.locked(exclusive=not is_immutable):
             if is_immutable:
                 machines = self._launch_instances(lab)

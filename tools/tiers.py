@@ -176,6 +176,13 @@ SHARDS = {
         artifacts="cluster",
         newest=False,
     ),
+    "cloudformation": Tier(
+        "`deploy/aws/trial` with an emulated AWS API: an upgrade from 1.33 to 1.34 and its "
+        "rollback through CloudFormation change sets",
+        exclusive_labs=_labs("cloudformation"),
+        artifacts="cluster",
+        newest=False,
+    ),
     "vishwakarma": Tier(
         "An upgrade and a rollback of the vishwakarma modules",
         exclusive_labs=_labs("vishwakarma"),

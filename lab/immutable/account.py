@@ -70,6 +70,10 @@ class Account:
 
     def create(self) -> None:
         """Start the cloud process and apply the module. The machines boot in the background."""
+        if self._dir.read().cloudformation:  # The test creates the stack.
+            if not self.environment_file.exists():
+                self._start_cloud()
+            return
         if not shutil.which("tofu"):
             raise PawlError("the immutable layout needs OpenTofu: install it, with `tofu` in PATH")
         spec = self._dir.read()

@@ -31,6 +31,9 @@ from werkzeug.serving import make_server
 from lab.cluster import Lab
 from lab.immutable import lifecycle_hooks, moto_patches, plugin, real_provider
 from lab.immutable.account import REGION, Account
+from lab.immutable.cloudformation import server as stack_server
+from lab.immutable.cloudformation.api import CloudFormation
+from lab.immutable.cloudformation.instances import StackInstances
 from lab.immutable.elb import Elb
 from lab.immutable.instances import Instances
 from lab.immutable.provider import Provider
@@ -119,7 +122,7 @@ def serve(lab: Lab) -> None:
     bridge = str(spec.network.gateway) if spec.cloud_controller else ""
     environment = serve_api(update, lock, account.call_log, bridge)
     elb = Elb(lab.machine("lb"))
-    instances = Instances(lab, elb)
+    instances = (StackInstances if spec.cloudformation else Instances)(lab, elb)
     balancers.describe_instance_health = lambda *_: elb.instance_states()
     elbv2.describe_target_health = lambda *_: elb.target_health(spec.api_port)
     _provider, environment["TF_REATTACH_PROVIDERS"] = (
@@ -127,7 +130,11 @@ def serve(lab: Lab) -> None:
         if spec.real_provider
         else plugin.serve(Provider().methods())
     )
-    if not spec.root_module:
+    if spec.cloudformation:
+        environment |= stack_server.serve(CloudFormation(REGION, str(spec.network.load_balancer)))[
+            1
+        ]
+    elif not spec.root_module:
         write(account.module / "cluster.auto.tfvars.json", json.dumps(_create_network(spec)))
     write(account.environment_file, json.dumps(environment))
     while True:

@@ -93,8 +93,11 @@ class Instances:
         thread.start()
         return thread
 
+    def _versions(self, instance: Any) -> dict[str, str]:
+        return read_versions(self._s3, _user_data(instance))
+
     def _run_node(self, instance: Any, role: LabRole, slot: int) -> None:
-        if not (versions := read_versions(self._s3, _user_data(instance))):
+        if not (versions := self._versions(instance)):
             return
         name = instance.private_dns_name.partition(".")[0]
         flags = [f"--provider-id=aws:///{instance.placement.zone}/{instance.id}"]

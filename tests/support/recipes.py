@@ -2,8 +2,8 @@
 
     tools/setup python sh -c "PYTHONPATH=.:src:tests python -m support.recipes RECIPE"
 
-`cloudformation` needs the AWS CLI and `moto[cloudformation]`. `kops` needs kOps 1.36, and rewrites
-tests/fixtures/kops. No machine boots, so neither tests Kubernetes, nodeup or etcd-manager.
+`kops` needs kOps 1.36, and rewrites
+tests/fixtures/kops. No machine boots, so it does not test Kubernetes, nodeup or etcd-manager.
 """
 
 from __future__ import annotations
@@ -28,7 +28,6 @@ from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.ports.groups import Gate
 from pawl.infra.aws.discovery import discover
 from pawl.infra.aws.driver import AsgDriver
-from pawl.infra.aws.problems import LOGICAL_ID_TAG, STACK_TAG
 from support.moto_server import REGION, Account, moto
 from support.paths import FIXTURES, ROOT
 
@@ -67,54 +66,6 @@ async def roll_out(driver: AsgDriver) -> None:
     after = await driver.describe()
     assert [m.outdated for m in after.active] == [False] * before.size
     assert (after.revision, after.settings) == (published.revision, before.settings)
-
-
-def stack_template(account: Account, name: str, **attributes: Any) -> str:
-    data = {
-        "ImageId": account.image,
-        "InstanceType": {"Ref": "Type"},
-        "UserData": {"Fn::Base64": {"Ref": "Version"}},
-    }
-    group = {
-        "AutoScalingGroupName": name,
-        **dict.fromkeys(("MinSize", "MaxSize", "DesiredCapacity"), 2),
-        "VPCZoneIdentifier": [account.subnet],
-        # Unlike AWS, moto neither adds these tags nor reevaluates `LatestVersionNumber`.
-        "Tags": [{"Key": STACK_TAG, "Value": name}, {"Key": LOGICAL_ID_TAG, "Value": "Group"}],
-        "LaunchTemplate": {
-            "LaunchTemplateId": {"Ref": "Template"},
-            "Version": "$Latest",
-        },
-    }
-    resources = {
-        "Template": {
-            "Type": "AWS::EC2::LaunchTemplate",
-            "Properties": {"LaunchTemplateName": name, "LaunchTemplateData": data},
-        },
-        "Group": {"Type": "AWS::AutoScaling::AutoScalingGroup", "Properties": group, **attributes},
-    }
-    parameters = {key: {"Type": "String"} for key in ("Version", "Type")}
-    return json.dumps({"Parameters": parameters, "Resources": resources})
-
-
-async def cloudformation(account: Account) -> None:
-    client = account.client("cloudformation")
-
-    def create(name: str, **attributes: Any) -> AsgDriver:
-        values = {"Version": OLD, "Type": "t3.small"}
-        client.create_stack(
-            StackName=name,
-            TemplateBody=stack_template(account, name, **attributes),
-            Parameters=[{"ParameterKey": k, "ParameterValue": v} for k, v in values.items()],
-        )
-        config = GroupConfig(name=name, role="worker", asg=name)
-        return driver_of(account, config, "cloudformation", name, "Version")
-
-    rolling = create("rolling", UpdatePolicy={"AutoScalingRollingUpdate": {"MaxBatchSize": 1}})
-    assert [p.kind for p in (await rolling.describe()).problems] == ["rollout-on-publish"]
-    await roll_out(create("shop"))
-    (stack,) = client.describe_stacks(StackName="shop")["Stacks"]
-    assert {p["ParameterValue"] for p in stack["Parameters"]} == {NEW, "t3.small"}
 
 
 def create_kops_cluster(account: Account, home: Path) -> None:
@@ -212,5 +163,5 @@ async def kops(account: Account) -> None:
 if __name__ == "__main__":
     with moto() as url:
         os.environ["AWS_ENDPOINT_URL"] = url
-        anyio.run({"cloudformation": cloudformation, "kops": kops}[sys.argv[1]], Account(url))
+        anyio.run({"kops": kops}[sys.argv[1]], Account(url))
     print("passed")

@@ -82,6 +82,13 @@ async def test_invalid_listing_is_rejected(
         ({"command": {"list": ["ls"], "retire": ["rm"]}}, 'does not contain "{id}"'),
         ({"command": {"list": ["ls"], "retire": ["{id}"], "surge": ["{size}"]}}, '"{shrink}"'),
         ({"terraform": {"directory": ".", "resource": "a.b", "command": []}}, "command: is empty"),
+        ({"asg": "b", "cloudformation": {"parameter": "a=b"}}, "parameter: is invalid"),
+        ({"asg": "b", "cloudformation": {"parameter": "V", "value": "1"}}, "does not contain"),
+        ({"asg": "b", "cloudformation": {"parameter": "V"}, "publish": ["{version}"]}, "also upd"),
+        (
+            {"command": {"list": ["ls"], "retire": ["{id}"]}, "cloudformation": {"parameter": "V"}},
+            "set `asg`",
+        ),
     ],
 )
 def test_invalid_group_is_reported(settings: dict[str, Any], error: str, tmp_path: Path) -> None:

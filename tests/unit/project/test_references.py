@@ -49,6 +49,7 @@ AUDIT: dict[type, dict[str, str]] = {
             layout.binaries.unit groups.asg groups.command.list groups.terraform.directory
             groups.terraform.command groups.terraform.var_files groups.terraform.environment
             groups.terraform.resource groups.terraform.variable groups.terraform.value
+            groups.cloudformation.parameter groups.cloudformation.value
             kubespray.inventory kubespray.directory add_ons.release add_ons.chart add_ons.workload
             add_ons.version add_ons.versions artifacts.packages artifacts.containerd_packages
             gitops.versions gitops.terraform.directory gitops.terraform.command

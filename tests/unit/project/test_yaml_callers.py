@@ -12,7 +12,7 @@ CALLERS = {
     "core/documents/writing.py": "the writer of Kubernetes YAML",
     "core/adapters/yaml_file.py": "reads pawl's own files, and Ansible's",
     "core/adapters/config/variable_text.py": "edits Ansible's files at the parser's positions",
-    "infra/aws/problems.py": "reads CloudFormation templates, which have their own tags",
+    "infra/aws/stack_templates.py": "reads CloudFormation templates, which have their own tags",
 }
 
 

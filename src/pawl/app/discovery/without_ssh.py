@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import aclosing, suppress
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -36,6 +37,7 @@ from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.text import single_line
 from pawl.infra.aws.api import BotoClient
 from pawl.infra.aws.discovery import discover as discover_aws
+from pawl.infra.aws.stack_discovery import add_stack_settings
 from pawl.infra.terraform.discovery import Member
 
 ETCD_ROLE = "node-role.kubernetes.io/etcd"
@@ -60,6 +62,8 @@ class ApiDraft(msgspec.Struct, frozen=True, kw_only=True):
             return self.methods.advice()[-1]
         if "groups" not in self.config:
             return "to upgrade by replacing machines, add `groups` (docs/how-to/machine-groups.md)"
+        if all(entry.keys() & {"cloudformation", "kops"} for entry in self.config["groups"]):
+            return "add any empty groups, which pawl cannot find (docs/how-to/machine-groups.md)"
         return (
             "if Terraform manages the groups, run this command with --terraform; otherwise, add "
             "`publish` commands, an etcd group and any empty groups (docs/how-to/machine-groups.md)"
@@ -113,8 +117,9 @@ async def discover_without_ssh(kubeconfig: Path, cluster: str, etcd: EtcdConfig 
     if manager := detect_managing_tool([surveyed_node(node) for node in nodes]):
         notes.append(f"this cluster is managed by {manager[0]}; upgrade it with {manager[1]}")
     roles: dict[str, GroupRole] = {h.name: "control-plane" for h in servers}
+    connect = cache(BotoClient)
     aws = await discover_aws(
-        BotoClient,
+        connect,
         {
             n.spec.provider_id: roles.get(n.metadata.name, "worker")
             for n in nodes
@@ -126,6 +131,11 @@ async def discover_without_ssh(kubeconfig: Path, cluster: str, etcd: EtcdConfig 
     names = {n.metadata.name for n in nodes}
     config |= aws.sections | ({"cluster": config["cluster"]} if cluster else {})
     members = [_member(n, roles.get(n.metadata.name, "worker")) for n in nodes]
+    if entries := aws.sections.get("groups"):
+        account = connect(aws.sections.get("aws", {}).get("region", ""))
+        aws.notes.extend(
+            await add_stack_settings(account, entries, {m.instance: m.version for m in members})
+        )
     members += [
         Member("control-plane", frozenset({h.address})) for h in servers if h.name not in names
     ]

@@ -9,6 +9,7 @@ from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.ports.groups import GroupDriver
 from pawl.infra.aws.driver import AsgDriver
 from pawl.infra.aws.group_reader import GroupReader
+from pawl.infra.aws.stack_publisher import StackPublisher
 from pawl.infra.command_driver import CommandDriver
 from pawl.infra.group_commands import GroupCommands
 from pawl.infra.publishers import Publisher
@@ -47,6 +48,8 @@ def create_publishers(session: HostSession) -> dict[str, Publisher]:
     for group in session.config.groups:
         if group.publish:
             publishers[group.name] = _commands(session, group)
+        elif group.cloudformation:
+            publishers[group.name] = StackPublisher(group, session.config.groups, session.aws)
     return publishers
 
 

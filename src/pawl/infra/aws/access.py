@@ -11,6 +11,7 @@ from typing import Protocol
 
 from pawl.core.model.facts.groups import Group
 from pawl.core.model.settings.config import Config
+from pawl.infra.aws import stacks
 from pawl.infra.aws.api import ACCESS_DENIED_CODES, Aws, AwsError
 from pawl.infra.aws.groups import describe
 
@@ -64,6 +65,10 @@ class AwsAccess:
                 )
             if is_denied:
                 yield f"change the Auto Scaling group {config.asg}."
+            if config.cloudformation:
+                stack = (await describe(aws, config.asg)).tags.get(stacks.STACK_TAG)
+                if stack and await _is_denied(stacks.execute_nothing(aws, stack)):
+                    yield f"execute a change set of the CloudFormation stack {stack}."
         elif config.terraform and not config.terraform.stop and group.can_stop and group.active:
             ids = [machine.id for machine in group.active]
             if await _is_denied(aws("ec2", "stop_instances", InstanceIds=ids, DryRun=True)):

@@ -159,7 +159,9 @@ class AsgDriver(Attachments):
             self._hooks = await groups.lifecycle_hooks(aws, group.name)
             self._lasting_problems = [
                 *problems.hook_problems(group, self._hooks),
-                *await problems.stack_problems(aws, group),
+                *await problems.stack_problems(
+                    aws, group, keeps_size=self._config.cloudformation is not None
+                ),
             ]
         is_refreshing = any(problem.kind == "rollout-active" for problem in self._refreshes)
         if fresh or self._is_held or is_refreshing or anyio.current_time() >= self._refreshes_due:

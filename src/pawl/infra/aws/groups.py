@@ -71,6 +71,7 @@ class AutoScalingGroup(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     arn: str
     desired: int
+    min_size: int
     max_size: int
     templates: frozenset[Template]
     suspended: frozenset[str]
@@ -126,6 +127,7 @@ def parse(group: Mapping[str, Any]) -> AutoScalingGroup:
         name=group["AutoScalingGroupName"],
         arn=group.get("AutoScalingGroupARN", ""),
         desired=group["DesiredCapacity"],
+        min_size=group.get("MinSize", 0),
         max_size=group["MaxSize"],
         templates=frozenset(map(_template, overrides or [dict(group)])),
         suspended=frozenset(p["ProcessName"] for p in group.get("SuspendedProcesses", ())),

@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from shlex import quote
 from typing import Any
 
-import yaml
-
 from pawl.core.model.facts.groups import GroupProblem
-from pawl.infra.aws.api import Aws
+from pawl.infra.aws import stack_templates, stacks
+from pawl.infra.aws.api import Aws, AwsError
 from pawl.infra.aws.attachments import is_load_balancer
 from pawl.infra.aws.groups import AutoScalingGroup, LifecycleHook
+from pawl.infra.aws.stacks import LOGICAL_ID_TAG, STACK_TAG
 
 FINAL_REFRESH_STATES = ("Successful", "Failed", "Cancelled", "RollbackFailed", "RollbackSuccessful")
 """States of an instance refresh that has ended."""
-STACK_TAG, LOGICAL_ID_TAG = "aws:cloudformation:stack-name", "aws:cloudformation:logical-id"
 
 
 def setting_problems(group: AutoScalingGroup) -> Iterator[GroupProblem]:
@@ -110,32 +110,58 @@ def hook_problems(group: AutoScalingGroup, hooks: list[LifecycleHook]) -> list[G
     ]
 
 
-async def stack_problems(aws: Aws, group: AutoScalingGroup) -> list[GroupProblem]:
-    """Return a problem if CloudFormation would replace the instances when the template changes."""
+async def stack_problems(
+    aws: Aws, group: AutoScalingGroup, *, keeps_size: bool
+) -> list[GroupProblem]:
+    """Return a problem if an update of the group's CloudFormation stack would replace or terminate
+    instances. With `keeps_size`, pawl performs that update, and checks the size itself."""
     if STACK_TAG not in group.tags:
         return []
     stack, resource = group.tags[STACK_TAG], group.tags.get(LOGICAL_ID_TAG, "")
-    response = await aws(
-        "cloudformation", "get_template", StackName=stack, TemplateStage="Processed"
-    )
-    body = response["TemplateBody"]
-    if isinstance(body, str):  # boto3 decodes JSON. The base loader ignores tags such as `!Ref`.
-        try:
-            body = yaml.load(body, yaml.BaseLoader)
-        except yaml.YAMLError:
-            message = f"pawl cannot parse the template of the CloudFormation stack {stack}."
-            remedy = f"Check that {resource} has no UpdatePolicy."
-            return [GroupProblem(kind="interference", message=message, remedy=remedy)]
-    if not _replaces_instances(body.get("Resources", {}).get(resource, {}).get("UpdatePolicy")):
-        return []
-    return [
-        GroupProblem(
-            kind="rollout-on-publish",
-            message=f"The CloudFormation stack {stack} has an UpdatePolicy that replaces the "
-            f"instances of {group.name} without a drain.",
-            remedy=f"Remove the UpdatePolicy of {resource}, and update the stack.",
+    try:
+        template = stack_templates.parse(await stacks.template_body(aws, stack))
+    except AwsError as error:
+        if error.code == "ValidationError":  # A retained group keeps the tags of a deleted stack.
+            return []
+        raise
+    if template is None:
+        message = f"pawl cannot parse the template of the CloudFormation stack {stack}."
+        remedy = f"Check that {resource} has no UpdatePolicy, and the size of {group.name}."
+        return [GroupProblem(kind="interference", message=message, remedy=remedy)]
+    found = []
+    if _replaces_instances(stack_templates.resource(template, resource).get("UpdatePolicy")):
+        found.append(
+            GroupProblem(
+                kind="rollout-on-publish",
+                message=f"The CloudFormation stack {stack} has an UpdatePolicy that replaces the "
+                f"instances of {group.name} without a drain.",
+                remedy=f"Remove the UpdatePolicy of {resource}, and update the stack.",
+            )
         )
-    ]
+    declared, parameters = stack_templates.properties(template, resource), {}
+    if keeps_size or declared.keys().isdisjoint(stack_templates.SIZE_PROPERTIES):
+        return found
+    if stack_templates.size_parameters(declared):
+        with suppress(AwsError):  # The size is then reported as unknown.
+            described = await stacks.describe(aws, stack)
+            parameters = described.parameters | described.resolved
+    size = stack_templates.size_after_update(declared, parameters, group.desired)
+    return found if size == group.desired else [*found, resize_problem(group, size)]
+
+
+def resize_problem(group: AutoScalingGroup, size: int | None) -> GroupProblem:
+    """Return the problem that a stack update gives the group another size, or an unknown one."""
+    update = f"An update of the CloudFormation stack {group.tags[STACK_TAG]}"
+    remedy = (
+        f"Update the stack so that {group.tags.get(LOGICAL_ID_TAG)} has no DesiredCapacity, and "
+        f"its MinSize and MaxSize allow {group.desired}."
+    )
+    if size is None:
+        message = f"{update} may resize {group.name}: pawl cannot evaluate the template's sizes."
+        return GroupProblem(kind="interference", message=message, remedy=remedy)
+    message = f"{update} would resize {group.name} from {group.desired} to {size}"
+    message += ", and terminate nodes without a drain." if size < group.desired else "."
+    return GroupProblem(kind="resizing-publish", message=message, remedy=remedy)
 
 
 def _replaces_instances(policy: Any) -> bool:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.facts.groups import GroupProblem, ProblemKind
+from pawl.core.model.facts.groups import GroupProblem, GroupProgress, ProblemKind, Replacement
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.hooks import HookConfig
@@ -64,15 +64,30 @@ def test_findings_match_the_cluster(
 
 @pytest.mark.parametrize(
     ("number", "kind"),
-    list(zip((1, 2, 3, 4, 30, 30, 32, 3, 34, 34, 5, 6, 20), get_args(ProblemKind), strict=True)),
+    list(
+        zip(
+            (1, 2, 3, 4, 30, 35, 36, 30, 32, 45, 3, 34, 34, 5, 6, 20),
+            get_args(ProblemKind),
+            strict=True,
+        )
+    ),
 )
 def test_driver_problem_matters_if_the_group_is_replaced(number: int, kind: ProblemKind) -> None:
     code = f"G{number:03}"
     problem = GroupProblem(kind=kind, message="It is broken.", remedy="Fix it.")
     state = replace(WORKERS, groups=(replace(WORKERS.groups[0], problems=(problem,)),))
-    assert blocking(state, PATCH) == {code: number not in (5, 6, 20)}
+    assert blocking(state, PATCH) == {code: number not in (5, 6, 20, 36)}
     is_always_reported = number in (1, 32, 34) or kind == "unsafe-publish"
     assert blocking(state, ETCD) == ({code: True} if is_always_reported else {})
+
+
+def test_unfinished_surge_is_no_difference_from_the_size_in_a_stack() -> None:
+    (group,) = WORKERS.groups
+    problem = GroupProblem(kind="resizing-publish", message="It is larger.", remedy="Fix it.")
+    record = Replacement(step="a", machine=group.machines[0], surge=True)
+    progress = GroupProgress(group=group.name, size=group.size - 1, replacements=(record,))
+    state = replace(WORKERS, groups=(replace(group, problems=(problem,)),), progress=(progress,))
+    assert "G045" not in blocking(state, PATCH)
 
 
 def test_missing_publish_command_is_announced() -> None:

@@ -51,6 +51,9 @@ def allowed(policy: str) -> set[str]:
 def test_policies_allow_exactly_the_calls_that_pawl_makes() -> None:
     used = {action(*call) for call in calls()}
     assert len(used) > 15
+    change_sets = {a for a in used if a.endswith("ChangeSet")}
+    assert allowed("cloudformation") == change_sets
+    used -= change_sets
     reads = {a for a in used if a.partition(":")[2].startswith(("Describe", "GetTemplate"))}
     assert allowed("read") == reads
     assert allowed("run") == used - reads

@@ -330,6 +330,12 @@ def _publisher_problems(at: str, group: GroupConfig) -> Iterator[str]:
             yield f"{at}.{name}: `{others[0]}` also updates the template; remove one of them"
         if not group.asg:
             yield f"{at}.{name}: needs an Auto Scaling group; set `asg`"
+    if stack := group.cloudformation:
+        at = f"{at}.cloudformation"
+        if not (stack.parameter.isascii() and stack.parameter.isalnum()):
+            yield f"{at}.parameter: is invalid; use the name of a stack parameter, such as Version"
+        if VERSION not in stack.value:
+            yield f'{at}.value: does not contain "{VERSION}"; use a format such as v{VERSION}'
 
 
 def _group_command_problems(at: str, group: GroupConfig) -> Iterator[str]:

@@ -21,6 +21,7 @@ ProblemKind = Literal[
     "shared-file",
     "unchanged-template",
     "unchecked-apply",
+    "resizing-publish",
     "unknown-template",
     "unassigned-file",
     "unassigned-change",
@@ -35,10 +36,11 @@ Blockers:
     rollout-on-publish: A template change would start such a rollout.
     cannot-replace: The group cannot launch or delete machines.
     unsafe-change: Replacing one machine would also destroy a disk or change another machine.
-    unsafe-publish: The Terraform plan that publishes the template fails or violates the policy.
+    unsafe-publish: The change that publishes the template fails or violates the policy.
     unsafe-plain-apply: A `terraform apply` during the rollout would break etcd's quorum.
     unchanged-template: Publishing the new version would not change the template.
     unchecked-apply: The `publish` command may run Terraform without the policy.
+    resizing-publish: An update of the group's stack that pawl does not control would resize it.
     unknown-template: The template cannot be read, for example because `terraform plan` fails.
     unassigned-file: Terraform would change a possible boot file that belongs to no group.
     unassigned-change: Terraform plans another change that no step applies.

@@ -99,6 +99,14 @@ def added_machines(state: ClusterState, group: Group) -> list[Machine]:
     return []
 
 
+def size_before_surges(state: ClusterState, group: str) -> int | None:
+    """Return a group's size without pawl's unfinished surges, or None if it has none."""
+    for progress in state.progress:
+        if progress.group == group and any(r.surge for r in progress.replacements):
+            return progress.size
+    return None
+
+
 def in_replacement(state: ClusterState) -> set[str]:
     """Return the host and node names of the old and new machines of unfinished replacements."""
     names = {m.name for group in state.groups for m in added_machines(state, group)}

@@ -6,6 +6,7 @@ from typing import Literal
 
 from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.settings.add_ons import VERSION
+from pawl.core.model.settings.cloudformation import CloudFormationConfig
 from pawl.core.model.settings.publishers import PublishCommand, PublisherConfig
 from pawl.core.model.settings.section import Seconds, Section
 from pawl.core.model.settings.terraform import TerraformConfig
@@ -60,6 +61,7 @@ class GroupConfig(Section, frozen=True, kw_only=True):
     asg: str = ""
     """Name of the AWS Auto Scaling group."""
     terraform: TerraformGroupConfig | None = None
+    cloudformation: CloudFormationConfig | None = None
     command: CommandGroupConfig | None = None
     publish: tuple[str, ...] = ()
     """Command that updates the template to the Kubernetes or etcd version `{version}`. It runs
@@ -81,6 +83,7 @@ class GroupConfig(Section, frozen=True, kw_only=True):
         """Return the publishers by the name of their setting. A valid group has at most one."""
         configured: dict[str, PublisherConfig | None] = {
             "publish": PublishCommand(self.publish) if self.publish else None,
+            "cloudformation": self.cloudformation,
         }
         return {name: config for name, config in configured.items() if config is not None}
 

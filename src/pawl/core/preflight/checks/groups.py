@@ -32,6 +32,7 @@ _PROBLEM_CODES: dict[ProblemKind, Code] = {
     "shared-file": Code.PUBLISHED_TOGETHER,
     "unchanged-template": Code.PUBLISH_UNSAFE,
     "unchecked-apply": Code.APPLY_UNCHECKED,
+    "resizing-publish": Code.PUBLISH_RESIZES,
     "unknown-template": Code.GROUP_CANNOT_REPLACE,
     "unassigned-file": Code.CHANGE_UNASSIGNED,
     "unassigned-change": Code.CHANGE_UNASSIGNED,
@@ -64,7 +65,10 @@ def driver_problems(facts: Facts) -> Iterator[Finding]:
     """Report the problems of the groups to replace, and a rollout in any group."""
     replaced = {g.name for g in facts.replaced_groups()}
     for group in facts.state.groups:
+        has_surge = machines.size_before_surges(facts.state, group.name) is not None
         for p in group.problems:
+            if p.kind == "resizing-publish" and has_surge:
+                continue  # The size includes pawl's own surge, which ends before a publish.
             if group.name in replaced or p.kind in _ALWAYS_REPORTED:
                 yield problem_finding(group.name, p)
 
