@@ -119,7 +119,7 @@ async def test_member_that_never_started_is_listed_and_can_be_removed_twice(
     await port.remove_member("etcd-1", added.member_id)
     await port.remove_member("etcd-1", added.member_id)
 
-    assert {m.host for m in await members(gateway, cluster)} == set(HOSTS)
+    assert {m.host for m in await members(gateway, cluster)} == {h.name for h in HOSTS}
 
 
 async def test_snapshot_is_complete_and_private(port: GatewayEtcd, tmp_path: Path) -> None:
