@@ -18,6 +18,7 @@ import msgspec
 import pytest
 
 from pawl.core.model.errors import PawlError
+from pawl.core.model.findings.catalog import Code
 from pawl.rehearsal.inputs import Component, ControlPlane, Hop, Inputs
 from pawl.rehearsal.launcher import rehearse
 from support.binaries import binaries
@@ -84,6 +85,17 @@ def test_sandbox_reaches_only_itself(user: str, tmp_path: Path) -> None:
         targets = (tcp.getsockname()[1], abstract, os.getpid(), str(tmp_path))
         output = run_python(IMPORTS, f"PORT, ABSTRACT, PID, FILE = {targets!r}", user, ESCAPES)
     assert output.splitlines() == ["own loopback", "own directory", "{}"]
+
+
+EVERY_REMEDY = """
+    from pawl.core.model.findings.catalog import Code
+    worker.enter_sandbox(())
+    print(sum(bool(code.remedy) for code in Code))
+"""
+
+
+def test_findings_can_be_described_without_the_installed_files() -> None:
+    assert int(run_python(IMPORTS, EVERY_REMEDY)) == len(Code)
 
 
 def test_self_test_fails_outside_the_sandbox() -> None:

@@ -13,6 +13,7 @@ from typing import NoReturn
 import msgspec
 
 from pawl.core.model.errors import PawlError
+from pawl.core.model.findings.entry import texts
 from pawl.core.model.json_input import decode_json
 from pawl.rehearsal import credentials, isolation
 from pawl.rehearsal.inputs import Inputs
@@ -31,8 +32,9 @@ def enter_sandbox(binaries: Iterable[str]) -> dict[str, str]:
     Raises:
         PawlError: The sandbox could not be created, or does not isolate this process.
     """
-    # This must come first, because cryptography imports some of its modules on first use.
+    # These come first, because they read installed files on first use, which the sandbox lacks.
     files = credentials.generate()
+    texts()
     try:
         inside = isolation.enter(binaries)
         gaps = list(isolation.isolation_gaps())

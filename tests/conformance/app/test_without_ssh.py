@@ -202,7 +202,7 @@ async def test_snapshot_is_verified_locally_and_restore_prints_the_procedure(
         saved.path.write_bytes(saved.path.read_bytes()[:-32] + bytes(32))
         with pytest.raises(StepFailed, match="sha256"):
             await session.etcd.test_restore(saved, tool, 120.0)
-    assert list(saved.path.parent.iterdir()) == [saved.path]
+    assert {path.name for path in saved.path.parent.iterdir()} == {saved.path.name, ".gitignore"}
 
 
 @pytest.mark.parametrize(("address", "direct"), [("127.0.0.2", True), ("127.0.0.3", False)])
