@@ -72,7 +72,7 @@ SAMPLE = (
     "kubeadm-patch-nodes-empty-alone-start",
     "units-repair-watch-empty-fault-stopped",
     "groups-upgrade-nodes-stale-fault-running",
-    "stacked-patch-etcd-refuses-alone-removed",
+    "stacked-patch-etcd2-refuses-fault-promoted",
 )
 """The cases that `make test` runs."""
 

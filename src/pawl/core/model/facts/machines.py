@@ -73,7 +73,7 @@ def remaining(state: ClusterState, group: Group, source: str, target: str) -> li
     for machine in group.active:
         if is_old(machine):
             found.append(machine)
-        elif group.role == "control-plane" and _has_other_etcd(state, machine.name):
+        elif group.role == "control-plane" and has_other_etcd(state, machine.name):
             found.append(replace(machine, outdated=True))
     return found
 
@@ -85,7 +85,8 @@ def stacked_etcd_version(state: ClusterState, host: str) -> str:
     return running_version(state, "etcd", host) or state.installed(host, "etcd").version
 
 
-def _has_other_etcd(state: ClusterState, host: str) -> bool:
+def has_other_etcd(state: ClusterState, host: str) -> bool:
+    """Return whether a machine's stacked member has another release than kubeadm-config."""
     tag = state.kubeadm.etcd_tag if state.kubeadm else ""
     version, release = stacked_etcd_version(state, host), release_prefix(tag.removeprefix("v"))
     return bool(version and release) and not is_release(version, release)

@@ -233,7 +233,12 @@ async def observe_cluster(ctx: Context, nodes: Collection[str] | None = None) ->
     """Poll the cluster. Raises `Unreachable` without the node list, because a machine would then
     appear to need no drain. A gate must not pass `nodes` (see `Observer.refresh`)."""
     state = await ctx.observe(nodes=nodes)
-    return await observe_nodes(ctx) if is_unread(state, "nodes") else state
+    if is_unread(state, "nodes"):
+        state = await observe_nodes(ctx)
+    if ctx.ports.config.has_joining_members:
+        # A poll keeps kubeadm-config, whose old etcd tag would make every new machine outdated.
+        ctx.state = state = replace(state, kubeadm=await ctx.ports.kube.kubeadm_state())
+    return state
 
 
 def polled_nodes(role: GroupRole) -> Collection[str] | None:

@@ -98,6 +98,8 @@ def _mismatch(action: ReplaceMachine, new: Machine, state: ClusterState) -> str 
     etcd = machines.running_version(state, "etcd", host)
     if action.etcd and etcd and not machines.is_release(etcd, action.etcd.target):
         return f"etcd on the new machine {host} runs {etcd}, not {action.etcd.target}."
+    if not action.etcd and action.role == "control-plane" and machines.has_other_etcd(state, host):
+        return f"etcd on the new machine {host} does not have the tag in kubeadm-config."
     if action.target and new.outdated:
         return f"the new machine {host} was not created from the current template."
     return None
