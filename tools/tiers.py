@@ -195,6 +195,12 @@ SHARDS = {
         artifacts="cluster",
         newest=False,
     ),
+    "kops": Tier(
+        "The templates of an upgrade and a rollback with the real `kops` command, without machines",
+        suites=(Suite("kops-command", ("tests/slow/test_kops_command.py",)),),
+        artifacts="",
+        newest=False,
+    ),
     "bastion": Tier(
         "A kubeadm upgrade from 1.29 to 1.30 through a bastion, with a sudo password",
         exclusive_labs=_labs("bastion"),

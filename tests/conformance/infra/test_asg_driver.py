@@ -158,9 +158,10 @@ async def test_groups_and_load_balancer_are_discovered(account: Account, kind: s
     assert "load_balancer" not in other_port.sections
 
     tag = {"ResourceId": "api", "Key": "kops.k8s.io/instancegroup", "Value": "control-plane-a"}
-    account.scaling.create_or_update_tags(Tags=[tag])
+    cluster = {"ResourceId": "api", "Key": "KubernetesCluster", "Value": "shop"}
+    account.scaling.create_or_update_tags(Tags=[tag, cluster])
     kops = (await discover(lambda _: account.aws, nodes, "", 6443)).sections["groups"][0]
-    assert (kops["name"], kops["surge"]) == ("control-plane-a", False)
+    assert (kops["name"], kops["kops"]["cluster"]) == ("control-plane-a", "shop")
 
 
 async def test_discovery_is_optional() -> None:

@@ -18,7 +18,7 @@ LAUNCHER = re.compile(
     r"|.*(\.(run|open)_process|subprocess_(exec|shell))"
     # pawl's own wrappers
     r"|pawl\..*\.(commands\.run|processes\.capture|run_logged|start_detached)"
-    r"|pawl\..*\.(Terraform|RootModule|GroupCommands|LiveAddOns|LiveHooks)"
+    r"|pawl\..*\.(Terraform|RootModule|GroupCommands|Kops|LiveAddOns|LiveHooks)"
 )
 PINNED = re.compile(
     r"child_environment\(|for_cluster\(|kubeconfig=(self\.(_|_child_)?)?kubeconfig\b"

@@ -23,7 +23,8 @@ OTHER_READERS = {
         simulator/storage.py""",
     "output of a child process": """
         core/adapters/artifacts/packages/openpgp.py core/adapters/charts/helm_cli.py
-        core/adapters/kubeadm/static_pods.py infra/terraform_cli/command.py""",
+        core/adapters/kubeadm/static_pods.py infra/kops/command.py
+        infra/terraform_cli/command.py""",
     "binaries, packages, snapshots and audit logs, which have no size limit": """
         app/snapshots/etcd_data.py app/snapshots/restore_hosts.py check/adapters/scan/audit.py
         cli/commands/artifact.py core/adapters/artifacts/identity.py

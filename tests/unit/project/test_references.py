@@ -50,6 +50,7 @@ AUDIT: dict[type, dict[str, str]] = {
             groups.terraform.command groups.terraform.var_files groups.terraform.environment
             groups.terraform.resource groups.terraform.variable groups.terraform.value
             groups.cloudformation.parameter groups.cloudformation.value
+            groups.kops.cluster groups.kops.state_store
             kubespray.inventory kubespray.directory add_ons.release add_ons.chart add_ons.workload
             add_ons.version add_ons.versions artifacts.packages artifacts.containerd_packages
             gitops.versions gitops.terraform.directory gitops.terraform.command

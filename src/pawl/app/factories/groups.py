@@ -12,6 +12,8 @@ from pawl.infra.aws.group_reader import GroupReader
 from pawl.infra.aws.stack_publisher import StackPublisher
 from pawl.infra.command_driver import CommandDriver
 from pawl.infra.group_commands import GroupCommands
+from pawl.infra.kops.command import Kops
+from pawl.infra.kops.publisher import KopsPublisher
 from pawl.infra.publishers import Publisher
 from pawl.infra.terraform_cli.driver import TerraformDriver
 from pawl.infra.terraform_cli.publish import publish_asg
@@ -50,6 +52,10 @@ def create_publishers(session: HostSession) -> dict[str, Publisher]:
             publishers[group.name] = _commands(session, group)
         elif group.cloudformation:
             publishers[group.name] = StackPublisher(group, session.config.groups, session.aws)
+        elif group.kops:
+            work_dir = session.state_dir / "kops" / group.kops.cluster
+            kops = Kops(group.kops, work_dir, session.child_environment(), group.timeout)
+            publishers[group.name] = KopsPublisher(group, group.kops, session.config.groups, kops)
     return publishers
 
 

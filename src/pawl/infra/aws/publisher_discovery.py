@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 from typing import Any
 
 from pawl.core.model.facts.groups import GroupRole
 from pawl.infra.aws.groups import AutoScalingGroup
+from pawl.infra.kops.discovery import kops_settings
 
 KOPS_TAG = "kops.k8s.io/instancegroup"
 
@@ -15,7 +17,5 @@ def publisher_settings(
 ) -> dict[str, Any]:
     """Return the group's settings for pawl.yaml, and append what is left to do to `notes`."""
     if KOPS_TAG in group.tags:
-        notes.append("docs/how-to/kops.md has the `publish` command for kOps")
-        # The etcd volumes of a control plane attach to one instance at a time.
-        return {"surge": False} if role == "control-plane" else {}
+        return kops_settings(group.name, group.tags, os.environ, notes)
     return {}

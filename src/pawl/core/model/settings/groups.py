@@ -7,6 +7,7 @@ from typing import Literal
 from pawl.core.model.facts.groups import GroupRole
 from pawl.core.model.settings.add_ons import VERSION
 from pawl.core.model.settings.cloudformation import CloudFormationConfig
+from pawl.core.model.settings.kops import KopsConfig
 from pawl.core.model.settings.publishers import PublishCommand, PublisherConfig
 from pawl.core.model.settings.section import Seconds, Section
 from pawl.core.model.settings.terraform import TerraformConfig
@@ -63,6 +64,7 @@ class GroupConfig(Section, frozen=True, kw_only=True):
     terraform: TerraformGroupConfig | None = None
     cloudformation: CloudFormationConfig | None = None
     command: CommandGroupConfig | None = None
+    kops: KopsConfig | None = None
     publish: tuple[str, ...] = ()
     """Command that updates the template to the Kubernetes or etcd version `{version}`. It runs
     locally in the directory of pawl.yaml, without a shell. It must be idempotent and must not
@@ -84,6 +86,7 @@ class GroupConfig(Section, frozen=True, kw_only=True):
         configured: dict[str, PublisherConfig | None] = {
             "publish": PublishCommand(self.publish) if self.publish else None,
             "cloudformation": self.cloudformation,
+            "kops": self.kops,
         }
         return {name: config for name, config in configured.items() if config is not None}
 
