@@ -169,7 +169,8 @@ class Lab:
             machines = self._ensure_machines(lab)
             is_immutable = lab.layout == "immutable"
             if is_immutable:  # the cloud process boots the other machines
-                machines = [m for m in machines if m.role in ("mirror", "load-balancer")]
+                own = ("mirror", "load-balancer", *(["etcd"] if lab.kops else []))
+                machines = [m for m in machines if m.role in own]
             progress.enter("boot", counted(len(machines), "machine"))
             _in_parallel(lambda m: self._boot(self.machine(m.name)), machines)
             _in_parallel(lambda m: self.machine(m.name).wait_ssh(), machines)
@@ -189,7 +190,7 @@ class Lab:
             if lab.layout == "kubeadm" and not (self.dir.path / "raised").exists():
                 node.unpin_etcd(lab, self.pki)
             write(self.dir.path / "raised", "")
-            if is_immutable:
+            if is_immutable and not lab.kops:
                 module = account.Account(self.dir).module
                 progress.note(f"lab {lab.name} is up; its Terraform directory is {module}")
             else:

@@ -135,6 +135,8 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
     then ends with an empty account. After the stack's creation, another `up` completes the lab."""
     api_port: int = 6443
     """The port of an immutable lab's API servers. The load balancer always listens on 6443."""
+    kops: bool = False
+    """Whether kOps creates the nodes of an immutable lab, whose `api_port` must then be 443."""
     token: str = ""
     """Random, fixed for the lab's life: etcd's initial cluster token."""
 

@@ -196,9 +196,11 @@ SHARDS = {
         newest=False,
     ),
     "kops": Tier(
-        "The templates of an upgrade and a rollback with the real `kops` command, without machines",
+        "An upgrade from 1.33 to 1.34 and its rollback with the real `kops` command, but without "
+        "nodeup and etcd-manager",
         suites=(Suite("kops-command", ("tests/slow/test_kops_command.py",)),),
-        artifacts="",
+        exclusive_labs=_labs("kops_cluster"),
+        artifacts="cluster",
         newest=False,
     ),
     "bastion": Tier(

@@ -8,12 +8,15 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from lab.machines import cgroups
 from lab.probe import wait
 from lab.store import LabDir, write
 from pawl.core.model.errors import PawlError
+
+if TYPE_CHECKING:
+    from lab.immutable.kops import KopsCluster
 
 REGION = "eu-central-1"
 CGROUP = "aws.cloud"
@@ -41,6 +44,13 @@ class Account:
     def environment(self) -> dict[str, str]:
         """The environment variables that connect AWS clients and OpenTofu to this account."""
         return dict(json.loads(self.environment_file.read_text()))
+
+    @property
+    def kops(self) -> KopsCluster:
+        """The cluster of a lab that kOps creates."""
+        from lab.immutable.kops import KopsCluster  # other labs do not need boto3
+
+        return KopsCluster(self._dir.path / "kops", self.environment["AWS_ENDPOINT_URL"], REGION)
 
     def client(self, service: str) -> Any:
         """Return a boto3 client."""
@@ -70,13 +80,17 @@ class Account:
 
     def create(self) -> None:
         """Start the cloud process and apply the module. The machines boot in the background."""
-        if self._dir.read().cloudformation:  # The test creates the stack.
+        spec = self._dir.read()
+        if spec.kops:
+            self._start_cloud()
+            self.kops.create_for(spec)
+            return
+        if spec.cloudformation:  # The test creates the stack.
             if not self.environment_file.exists():
                 self._start_cloud()
             return
         if not shutil.which("tofu"):
             raise PawlError("the immutable layout needs OpenTofu: install it, with `tofu` in PATH")
-        spec = self._dir.read()
         if spec.real_provider:
             from lab.immutable import real_provider  # other layouts do not need gRPC
 

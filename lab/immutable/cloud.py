@@ -29,13 +29,14 @@ from moto.moto_server.werkzeug_app import DomainDispatcherApplication, create_ba
 from werkzeug.serving import make_server
 
 from lab.cluster import Lab
-from lab.immutable import lifecycle_hooks, moto_patches, plugin, real_provider
+from lab.immutable import kops_patches, lifecycle_hooks, moto_patches, plugin, real_provider
 from lab.immutable.account import REGION, Account
 from lab.immutable.cloudformation import server as stack_server
 from lab.immutable.cloudformation.api import CloudFormation
 from lab.immutable.cloudformation.instances import StackInstances
 from lab.immutable.elb import Elb
 from lab.immutable.instances import Instances
+from lab.immutable.kops_instances import KopsInstances
 from lab.immutable.provider import Provider
 from lab.labs import open_lab
 from lab.spec import LabSpec
@@ -64,6 +65,7 @@ def serve_api(
     loopback, and on the same port of `other_address` if that is set.
     """
     moto_patches.apply()
+    kops_patches.apply()
     lifecycle_hooks.apply()
     moto = DomainDispatcherApplication(create_backend_app)
     ec2: Any = ec2_backends[DEFAULT_ACCOUNT_ID][REGION]
@@ -110,21 +112,31 @@ def serve(lab: Lab) -> None:
     balancers: Any = elb_backends[DEFAULT_ACCOUNT_ID][REGION]
     elbv2: Any = elbv2_backends[DEFAULT_ACCOUNT_ID][REGION]
 
+    def is_api(group: Any) -> bool:
+        """Return whether HAProxy serves a target group. kOps has another one for its controller."""
+        return not spec.kops or int(group.port) == spec.api_port
+
+    def target_health(arn: str, targets: Any, other: Any = elbv2.describe_target_health) -> Any:
+        if is_api(elbv2.target_groups[arn]):
+            return elb.target_health(spec.api_port)
+        return other(arn, targets)
+
     def update() -> None:
         for interface in ec2.enis.values() if spec.root_module else ():
             instances.assign_member_address(interface)
         for instance in ec2.all_instances():
             instances.update(instance)
         registered = [i for b in balancers.load_balancers.values() for i in b.instance_ids]
-        registered += [i for group in elbv2.target_groups.values() for i in group.targets]
+        registered += [i for g in elbv2.target_groups.values() if is_api(g) for i in g.targets]
         elb.update({i: ec2.get_instance(i).private_ip for i in registered})
 
     bridge = str(spec.network.gateway) if spec.cloud_controller else ""
     environment = serve_api(update, lock, account.call_log, bridge)
     elb = Elb(lab.machine("lb"))
-    instances = (StackInstances if spec.cloudformation else Instances)(lab, elb)
+    kind = StackInstances if spec.cloudformation else KopsInstances if spec.kops else Instances
+    instances = kind(lab, elb)
     balancers.describe_instance_health = lambda *_: elb.instance_states()
-    elbv2.describe_target_health = lambda *_: elb.target_health(spec.api_port)
+    elbv2.describe_target_health = target_health
     _provider, environment["TF_REATTACH_PROVIDERS"] = (
         plugin.listen(real_provider.RealProvider(real_provider.install(), account.module))
         if spec.real_provider
@@ -134,7 +146,7 @@ def serve(lab: Lab) -> None:
         environment |= stack_server.serve(CloudFormation(REGION, str(spec.network.load_balancer)))[
             1
         ]
-    elif not spec.root_module:
+    elif not (spec.root_module or spec.kops):
         write(account.module / "cluster.auto.tfvars.json", json.dumps(_create_network(spec)))
     write(account.environment_file, json.dumps(environment))
     while True:

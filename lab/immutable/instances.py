@@ -39,6 +39,8 @@ class Instances:
     def __init__(self, lab: Lab, elb: Elb) -> None:
         self._lab, self._elb, self._network = lab, elb, lab.spec.network
         self._s3, self._spec = boto3.client("s3"), lab.spec
+        self._flags: dict[str, tuple[str, ...]] = {}
+        """The flags that a subclass overrides, by component."""
         self._threads: dict[str, threading.Thread] = {}
         self._final_states: dict[str, Any] = {}
         self._slots = {role: cycle(range(capacity(role))) for role in ("control-plane", "worker")}
@@ -108,7 +110,8 @@ class Instances:
         else:
             flags.append("--node-labels=node.kubernetes.io/role=master")
             flags.append("--register-with-taints=node-role.kubernetes.io/master=:NoSchedule")
-        self._lab.add(name, role, slot=slot, versions=versions, flags={"kubelet": tuple(flags)})
+        all_flags = {"kubelet": tuple(flags), **self._flags}
+        self._lab.add(name, role, slot=slot, versions=versions, flags=all_flags)
         # Auto Scaling removes an instance from its load balancer before the shutdown.
         _sleep_while(lambda: instance.state == "running" or self._elb.routes_to(instance.id))
         self._lab.remove(name)

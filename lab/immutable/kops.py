@@ -18,6 +18,7 @@ import boto3
 import yaml
 
 from lab.sources import kops as release
+from lab.spec import LabSpec
 from lab.store import write
 from pawl.core.model.errors import PawlError
 
@@ -65,6 +66,18 @@ class KopsCluster:
             *(f"--image={image}", "--node-size=t3.medium", "--control-plane-size=t3.medium"),
             *("--networking=kubenet", *options),
         )
+
+    def create_for(self, lab: LabSpec) -> None:
+        """Create a lab's cluster, with one group per control plane node and one for the workers."""
+        self.define(
+            lab.versions["kubernetes"],
+            f"--network-cidr={lab.network.hosts.supernet(new_prefix=16)}",
+            f"--control-plane-count={lab.control_planes}",
+            f"--node-count={lab.workers}",
+            # Its lifecycle hook would delay each termination, because the add-on does not run.
+            "--set=spec.cloudProvider.aws.nodeTerminationHandler.enabled=false",
+        )
+        self.apply()
 
     def apply(self) -> None:
         self.run("update", "cluster", "--create-kube-config=false", "--yes")
