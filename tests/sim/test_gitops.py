@@ -220,6 +220,7 @@ async def test_failure_in_an_earlier_run_still_blocks_promotion(repo: Repo) -> N
     promotion = promote(session, git, "dev", repo.config("prod"), "prod", slow)
     text = repo.git("log", "-1", "--format=%b", promotion.branch)
     assert text.count("Runs in dev:") == 2
+    assert "\n- Targets were missed: " in text, "each statement of the verdict has its own line"
     repo.git("merge", "-q", promotion.branch)
     session.prober = None
     repo.commit("dev: 1.37.1", dev=NEW | {"kubernetes": "1.37.1"})

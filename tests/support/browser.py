@@ -120,6 +120,13 @@ class Browser:
             assert time.monotonic() < end, f"{words!r} is not shown:\n{content}"
             time.sleep(0.1)
 
+    def until_title(self, words: str, seconds: float = 120.0) -> None:
+        """Wait until the tab's title contains the given text."""
+        end = time.monotonic() + seconds
+        while words not in (title := self._request("GET", "/title")):
+            assert time.monotonic() < end, f"{words!r} is not in the title {title!r}"
+            time.sleep(0.1)
+
     def set_appearance(self, *, dark: bool = False, width: int = 1100, height: int = 760) -> None:
         """Set the color scheme and the viewport size."""
         features = [{"name": "prefers-color-scheme", "value": "dark" if dark else "light"}]

@@ -166,12 +166,12 @@ class Site:
 
     def with_waiting_process(self, holder: str = "", **fields: Any) -> Site:
         """Record that a process, by default a live one, waits to start or continue the run."""
+        fields.setdefault("after_epoch", read_run_state(self.journal, self.run).epoch)
         request = StartRequested(
             at=time.time(),
             run="",
             digest=self.plan.digest,
             holder=holder or holder_identity(),
-            after_epoch=read_run_state(self.journal, self.run).epoch,
             **fields,
         )
         self.journal.append(request)

@@ -71,8 +71,8 @@ class Tab:
 
     def shows(self, state: str) -> None:
         """Wait until the cluster's badge and the tab's title show a state, without a reload."""
-        self.browser.until(state, ".title .badge", seconds=60)
-        assert f": {state} - pawl" in self.browser.run("return document.title")
+        self.browser.until_title(f": {state} - pawl")
+        self.browser.until(state, ".title .badge")
 
     def inspect(self, name: str) -> None:
         """Check the page at desktop width, and then at phone width, which stays in effect."""

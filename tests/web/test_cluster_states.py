@@ -13,11 +13,19 @@ from pawl.app import operator_commands
 from pawl.app.runs.selection import select_run
 from pawl.app.wiring import open_session
 from pawl.cli.main import main
-from pawl.core.decision.run_notifications import alert_for
+from pawl.core.decision.run_notifications import alert_for, notification
 from pawl.core.model.errors import PawlError
-from pawl.core.model.events import Approved, PlanPreviewed, StopObserved
+from pawl.core.model.events import (
+    Approved,
+    HealthChecksEvaluated,
+    Paused,
+    PlanPreviewed,
+    StopObserved,
+    VerdictRecorded,
+)
 from pawl.core.model.plan import Origin, Plan
-from pawl.core.model.run_state import RunState
+from pawl.core.model.run_state import GATES, RunState
+from pawl.core.model.settings.notifiers import NotifierConfig
 from pawl.web.dashboard_cluster import DashboardCluster
 from pawl.web.report_cache import ReportCache
 from support.pki import credentials
@@ -39,13 +47,32 @@ def stopped(
     site = Site(at, "shop").planned().approved().with_started_run(3, alive=False)
     stop = StopObserved(at=time.time(), run=site.run, versions=versions, down=down, text=text)
     site.journal.append(stop)
-    return site.ended(outcome, "It has stopped.")
+    site.ended(outcome, "It has stopped.")
+    return with_verdict(site, "It is complete.") if outcome == "done" else site
+
+
+def with_verdict(site: Site, text: str, *, has_problems: bool = False) -> Site:
+    site.journal.append(
+        VerdictRecorded(at=time.time(), run=site.run, summary=text, has_problems=has_problems)
+    )
+    return site
 
 
 def save_newer(site: Site, **changes: object) -> Plan:
     source = replace(site.plan.source, taken_at=time.time())
     site.plan = replace(site.plan, source=source, **changes).with_digest()
     return site.planned().plan
+
+
+def post(at: Path, action: str, **form: str) -> tuple[int, list[str]]:
+    """Submit a form as the user "lea". Return the HTTP status, and the runs that it has started."""
+    launcher = RecordingLauncher()
+
+    async def run() -> int:
+        async with signed_in_client(at, launcher) as client:
+            return (await client.post(f"/cluster/shop/{action}", data=form)).status_code
+
+    return anyio.run(run), launcher.runs
 
 
 def get(at: Path, path: str) -> str:
@@ -127,7 +154,104 @@ def test_plan_of_a_waiting_process_is_shown_although_a_newer_one_is_approved(
     older = site.plan
     save_newer(site)
     status = status_of(site.approved())
-    assert (status.kind, status.plan) == ("waiting", older.digest)
+    assert (status.kind, status.plan, status.needs_attention) == ("waiting", older.digest, True)
+    assert f"The newer plan {site.plan.digest[:12]} is approved" in get(tmp_path, "/")
+    post(tmp_path, "cancel", plan=older.digest, reason="outdated")
+    status = status_of(site)
+    assert (status.kind, status.plan, status.concerns) == ("approved", site.plan.digest, ())
+
+
+def test_rollback_is_neither_lost_nor_hidden_while_the_upgrade_has_a_process(
+    tmp_path: Path,
+) -> None:
+    site = Site(tmp_path, "shop").planned().approved()
+    site.with_started_run(next(i for i, step in enumerate(site.plan.steps) if step.approval))
+    rollback = save_newer(site, kind="rollback", origin=Origin(run=site.run))
+    assert status_of(site).kind == "approval"
+    assert post(tmp_path, "approve", plan=rollback.digest, run="yes") == (409, [])
+    assert f"pawl run {rollback.digest[:12]}" in status_of(site.approved()).concerns[0]
+
+
+def test_outdated_approval_form_does_not_start_a_replaced_plan(tmp_path: Path) -> None:
+    site = Site(tmp_path, "shop").planned().approved()
+    older = site.plan
+    save_newer(site)
+    site.approved()
+    assert post(tmp_path, "approve", plan=older.digest, run="yes") == (409, [])
+
+
+def test_second_approver_is_recorded_once(tmp_path: Path) -> None:
+    site = Site(tmp_path, "shop").planned().approved()
+    for _ in range(2):
+        assert post(tmp_path, "approve", plan=site.plan.digest, reason="CHG-2") == (303, [])
+    assert get(tmp_path, "/cluster/shop").count("CHG-2") == 1
+
+
+def test_approval_of_a_canceled_plan_names_the_process_that_still_waits(tmp_path: Path) -> None:
+    site = Site(tmp_path, "shop", CLOSED).planned().approved().with_waiting_process()
+    post(tmp_path, "cancel", plan=site.plan.digest, reason="wrong day")
+    assert "process is waiting" in get(tmp_path, f"/cluster/shop/plan/{site.plan.digest}")
+
+
+def test_plan_that_depends_on_a_job_says_so_and_can_be_started(tmp_path: Path) -> None:
+    site = Site(tmp_path, "shop", CLOSED).planned().approved()
+    assert "depends on a job" in status_of(site.with_waiting_process(state="scheduled")).why
+    assert post(tmp_path, "run", plan=site.plan.digest) == (303, [site.plan.digest])
+    assert "depends on a job" not in status_of(site).why
+
+
+def test_estimate_names_the_approvals_for_which_the_run_will_stop(tmp_path: Path) -> None:
+    site = Site(tmp_path, "shop", CLOSED).planned().approved("plan", "etcd-last-member")
+    site.with_waiting_process()
+    assert "if someone approves control-plane-finalize in time" in get(tmp_path, "/")
+    site.approved("control-plane-finalize")
+    assert "if someone approves" not in get(tmp_path, "/")
+
+
+def test_pause_prevents_the_rollback_after_a_failed_metric_check(tmp_path: Path) -> None:
+    site = Site(tmp_path, "shop", {"metric_checks": {"on_fail": "roll-back-nodes"}})
+    site.planned().approved().with_started_run(3)
+    site.journal.append(
+        HealthChecksEvaluated(at=time.time(), run=site.run, verdict="fail", why="", failed=("a",))
+    )
+    site.journal.append(Paused(at=time.time(), run=site.run, by=GATES, why="5xx"))
+    assert "rolls back the nodes" in status_of(site).why
+    post(tmp_path, "pause", plan=site.plan.digest, run=site.run)
+    assert status_of(site).why.endswith("Requested by lea: Requested by an operator.")
+
+
+def test_next_plan_does_not_hide_the_problems_of_a_run(tmp_path: Path) -> None:
+    site = with_verdict(Site(tmp_path, "shop", CLOSED).with_completed_run(), "", has_problems=True)
+    save_newer(site)
+    status = status_of(site.approved().with_waiting_process(after_epoch=0))
+    assert (status.kind, status.needs_attention) == ("waiting", True)
+    assert f"pawl report {site.run}" in status.concerns[0]
+
+
+@pytest.mark.parametrize("kind", ["mixed", "problems"])
+def test_partial_run_and_run_without_a_verdict_need_attention_until_they_are_accepted(
+    tmp_path: Path, kind: str
+) -> None:
+    site = Site(tmp_path, "shop").planned().approved()
+    site.with_started_run(len(site.plan.steps), alive=False)
+    site.journal.append(StopObserved(at=time.time(), run=site.run, versions=MIXED))
+    site.ended("done", "All done.")
+    status = status_of(with_verdict(site, "It is complete.") if kind == "mixed" else site)
+    assert (status.kind, status.needs_attention) == (kind, True)
+    assert f"{site.run} --reason REASON" in get(tmp_path, "/cluster/shop")
+    with pytest.raises(SystemExit) as exited:
+        main(["approve", site.run, "--reason", "intended", "--config", str(site.file)])
+    assert not exited.value.code
+    assert not status_of(site).needs_attention
+
+
+def test_notification_has_a_line_for_each_statement(tmp_path: Path) -> None:
+    status = status_of(with_verdict(stopped(tmp_path, "done"), "It is complete.\nCommand: rm"))
+    alert = alert_for(status, RunState())
+    assert alert
+    reader = NotifierConfig(name="chat", kind="slack")
+    text = notification("shop", alert, status, reader, "").text
+    assert text.startswith("It is complete.\n  Command: rm\n\nCommand: pawl report")
 
 
 def test_abort_cancels_a_scheduled_plan_and_the_plans_that_it_replaced(

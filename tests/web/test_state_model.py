@@ -20,7 +20,7 @@ import pytest
 from anyio.from_thread import BlockingPortal, start_blocking_portal
 
 from pawl.core.adapters.store import FileLock, SqliteJournal
-from pawl.core.model.events import RunEnded, RunStarted, of_type
+from pawl.core.model.events import RunEnded, RunStarted, VerdictRecorded, of_type
 from pawl.core.ports.lock import Locked, check_free
 from pawl.web.dashboard import Dashboard
 from pawl.web.served_clusters import load_served_clusters
@@ -29,7 +29,7 @@ from support.sim.settings import NEW, OLD
 from support.sim.stepped import SteppedCluster
 from support.sites import ROLES, browser
 
-NEEDS_ATTENTION = {"approval", "approved", "stopped", "paused", "rolled-back", "mixed"}
+NEEDS_ATTENTION = {"approval", "approved", "stopped", "paused", "rolled-back", "mixed", "problems"}
 BUTTONS = {
     "approval": {"pause", "abort", "cancel"},
     "approved": {"run", "run-now", "cancel"},
@@ -103,8 +103,10 @@ class Model:
             return self.kinds_of_open_run(is_held=is_held)
         final = {"": "idle", "aborted": "aborted", "done": "done"}[self.outcome]
         if final == "done":
-            started = of_type(self.journal.events(self.run), RunStarted)[0]
-            final = "rolled-back" if started.is_rollback else "done"
+            events = self.journal.events(self.run)
+            final = "rolled-back" if of_type(events, RunStarted)[0].is_rollback else "done"
+            if not (self.has_process or of_type(events, VerdictRecorded)):
+                final = "problems"
         return {final, "running"} if self.has_process else {final}
 
     def kinds_of_open_run(self, *, is_held: bool) -> set[str]:

@@ -16,6 +16,7 @@ from pawl.app.runs.launch import Launcher
 from pawl.app.runs.requests import record_request
 from pawl.core.decision.cluster_status import Action, Kind
 from pawl.core.model.errors import PawlError
+from pawl.core.model.events import Approved
 from pawl.web.access import Forbidden, Permissions
 from pawl.web.available_actions import NEEDS_REASON
 from pawl.web.dashboard_cluster import DashboardCluster
@@ -100,12 +101,17 @@ def _outdated(cluster: DashboardCluster, change: str) -> PawlError:
 def _approve(cluster: DashboardCluster, digest: str, name: str, by: str, why: str) -> None:
     """Approve the current plan or one of its steps, or a plan that then replaces it."""
     session, summary, status = cluster.session, cluster.summary, cluster.status
-    if summary.plan_approvals.approved(digest, name):
+    earlier = summary.history.decisions.get(digest, ())
+    if digest == status.plan and summary.plan_approvals.approved(digest, name):
+        # This is either a double click, or a second approver whose reason belongs in the journal.
+        if not any(isinstance(e, Approved) and (e.by, e.name) == (by, name) for e in earlier):
+            operator_commands.approve(session, summary.plan(digest), name, by=by, why=why)
         return
     if name not in cluster.open_approvals(digest):
         raise _outdated(cluster, "The cluster's plan or its approvals have changed")
     operator_commands.approve(session, summary.plan(digest), name, by=by, why=why)
-    if digest != status.plan and "cancel" in status.actions and status.kind == "waiting":
+    has_process = cluster.facts.runner.presence != "none"
+    if digest != status.plan and "cancel" in status.actions and has_process:
         # Its process would otherwise still start the replaced plan.
         operator_commands.cancel(session, status.plan, why=f"Replaced by plan {digest[:8]}.", by=by)
 

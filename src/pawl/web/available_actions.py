@@ -11,7 +11,7 @@ import msgspec
 from pawl.core.decision.cluster_status import Action
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate
-from pawl.core.model.run_state import RunState
+from pawl.core.model.run_state import GATES, RunState
 from pawl.core.model.typed_text import is_operator
 from pawl.core.scheduling.forecast import Forecast
 from pawl.core.scheduling.windows import DAY, FOREVER, format_time_short
@@ -132,6 +132,8 @@ def _describe(action: Action, context: ActionContext) -> tuple[str, str]:
             done = f"{len(plan.steps) - len(remaining)} of {len(plan.steps)} steps"
             has_fault = view.outcome == "failed" or not is_operator(view.paused_by or "pawl")
             advice = "Fix the cause first. " if has_fault else ""
+            if view.paused_by == GATES:
+                advice = "This accepts the result of the metric checks. "
             return "Resume", f"{advice}The run resumes{step}, after {done}."
         case "accept":
             return "Accept the regression", (

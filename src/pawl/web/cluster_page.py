@@ -8,7 +8,7 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import NamedTuple
 
-from pawl.core.decision.cluster_status import accept_command
+from pawl.core.decision.cluster_status import COMPLETED, accept_command
 from pawl.core.model.plan import Plan, RollbackPath, Step
 from pawl.core.model.run_state import ENDED, RunState
 from pawl.core.planning.render import describe_target
@@ -59,7 +59,8 @@ def cluster_page(tracked: DashboardCluster, permissions: Permissions) -> Page:
         plan, view = tracked.summary.plan(view.plan), tracked.full_run_state()
     log = tracked.run_log() if view.run else None
     downtime = log.downtime if log else ()
-    is_stated = view.verdict or status.concerns  # Both name the outages that matter.
+    stop = tracked.facts.stop
+    is_stated = view.verdict or (stop and stop.down)  # Both name the outages that matter.
     incidents = [row for row in downtime if row.is_incident and not is_stated]
     impact = tracked.user_impact
     probes = impact.probes if impact.covers(view.started_at) else {}
@@ -125,7 +126,7 @@ def _commands(
         first = "The run must be paused first. " if tracked.alive else ""
         purpose = f"{path.description} {first}This command previews the rollback:"
         commands.append(Command("Rollback", purpose, f"pawl rollback {view.run}"))
-    if status.needs_attention and status.kind in ("aborted", "problems", "rolled-back"):
+    if status.needs_attention and status.kind in ("aborted", *COMPLETED):
         purpose = "An accepted run no longer needs attention, or blocks other clusters:"
         commands.append(Command("Acceptance", purpose, accept_command(view.run)))
     return commands

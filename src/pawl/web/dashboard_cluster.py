@@ -87,7 +87,7 @@ class DashboardCluster(TrackedCluster):
         """Return the names of the approvals that can be given for a plan now."""
         if digest == self.status.plan and self.facts.plan:
             return self.status.pending_approvals
-        can_replace = self.status.kind not in ACTIVE and not self.config_error
+        can_replace = not (self.alive or self.status.kind in ACTIVE or self.config_error)
         return ("plan",) if can_replace and digest in self.summary.approvable() else ()
 
     def kubernetes_version(self) -> str:

@@ -14,6 +14,7 @@ from urllib.parse import quote
 from jinja2 import Environment, FileSystemLoader, StrictUndefined, pass_context
 from markupsafe import Markup
 
+from pawl.core.decision.approvals import step_blocker
 from pawl.core.decision.cluster_status import Kind
 from pawl.core.model.durations import format_duration
 from pawl.core.model.events import Approved, PlanCanceled
@@ -108,7 +109,13 @@ def completion_estimate(tracked: DashboardCluster) -> str:
     if context is None or context.forecast is None:
         return ""
     end = format_time_short(context.forecast.ends_at, context.now, context.zone)
-    return f"{'If approved now, done' if kind == 'approval' else 'Done'} by about {end}."
+    if kind == "approval":
+        return f"If approved now, done by about {end}."
+    plan, view = context.plan, context.view
+    remaining = (step for step in plan.steps if not view.step(step.id).done)
+    if names := dict.fromkeys(s.approval for s in remaining if step_blocker(plan, s, view)):
+        return f"Done by about {end}, if someone approves {' and '.join(names)} in time."
+    return f"Done by about {end}."
 
 
 def decisions(tracked: DashboardCluster, digest: str) -> list[Decision]:

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from pawl.app.runs.requests import find_runner
 from pawl.core.decision import approvals
 from pawl.core.decision.rehearsal_policy import rehearsal_blocker
 from pawl.core.model.actions import Finalization
@@ -38,7 +39,9 @@ def plan_page(
     """Render a plan with the summary that `pawl plan` prints, its changes and its approvals."""
     view, pending = tracked.summary.run_state_of(plan.digest), tracked.open_approvals(plan.digest)
     is_current = plan.digest == tracked.status.plan and tracked.facts.plan is not None
-    has_process = is_current and tracked.facts.runner.presence != "none"
+    # The process of a canceled plan takes some seconds to exit, and would use a new approval.
+    runner = find_runner(tracked.session, tracked.summary.history, plan.digest, view)
+    has_process = runner.presence != "none"
     predicted = forecast(plan, view, tracked.now, tracked.policy)
     context = ActionContext(
         plan=plan, view=view, now=tracked.now, zone=tracked.zone, forecast=predicted

@@ -103,11 +103,12 @@ def format_evidence(report: Report, name: str, accepted: AcceptedFailures) -> st
         for label, result in results
     ]
     items += [f"{g.verdict}: measurements of {name}" for g in [report.metric_checks] if g]
+    headline, *statements = report.verdict.lines
     return "\n".join(
         [
-            markdown(f"Runs in {name}: {report.verdict.summary}"),
+            markdown(f"Runs in {name}: {headline}"),
             "",
-            *(f"- {markdown(item)}" for item in items),
+            *(f"- {markdown(item)}" for item in (*statements, *items)),
             "",
             markdown(f"Run {report.run}, {format_duration(report.seconds)}."),
         ]

@@ -3,12 +3,15 @@ journal and the local processes, and never contacts the cluster."""
 
 from __future__ import annotations
 
+from contextlib import suppress
+from itertools import takewhile
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from pawl.app.reporting.journal_summary import JournalSummary
 from pawl.app.runs.requests import find_runner
+from pawl.core.decision import approvals
 from pawl.core.decision.cluster_status import ClusterFacts, ClusterStatus, cluster_status
 from pawl.core.model.errors import JournalLost, PawlError
 from pawl.core.model.run_state import ENDED
@@ -56,13 +59,24 @@ def cluster_facts(cluster: Cluster, summary: JournalSummary, now: float) -> Clus
     if facts.runner.presence == "executing" or (
         is_unfinished and facts.runner.presence == "waiting"
     ):
-        return plan_facts(cluster, summary, facts.latest.plan) if is_unfinished else facts
+        return _facts_of_process(cluster, summary, facts.latest.plan) if is_unfinished else facts
     for digest in (each for each in summary.unstarted if each not in history.canceled):
         if find_runner(cluster, history, digest, summary.plan_approvals).presence == "waiting":
-            return plan_facts(cluster, summary, digest)
+            return _facts_of_process(cluster, summary, digest)
     if plan := summary.next_plan(since=now - UNAPPROVED_PLAN_MAX_AGE):
         return plan_facts(cluster, summary, plan.digest)
     return replace(facts, canceled=history.canceled.get(next(iter(summary.unstarted), "")))
+
+
+def _facts_of_process(cluster: Cluster, summary: JournalSummary, digest: str) -> ClusterFacts:
+    """Return the facts about a live process's plan, with the approved plan that it displaces."""
+    facts = plan_facts(cluster, summary, digest)
+    newer = takewhile(lambda each: each != digest, summary.unstarted)
+    if approved := approvals.newest_approved(tuple(newer), summary.plan_approvals):
+        with suppress(PawlError):  # A plan that cannot be read cannot run either.
+            if (plan := summary.next_plan()) and plan.digest == approved:
+                return replace(facts, successor=approved)
+    return facts
 
 
 def read_status(cluster: Cluster) -> ClusterStatus:

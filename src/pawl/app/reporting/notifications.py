@@ -59,7 +59,8 @@ async def notify_status(
     update = replace(update, command=with_user_options(update.command, options))
     parts = split_typed(current_status.why, journal_summary.quoted)
     why = "".join(part if typed else with_user_options(part, options) for part, typed in parts)
-    current_status = replace(current_status, why=why)
+    concerns = tuple(with_user_options(each, options) for each in current_status.concerns)
+    current_status = replace(current_status, why=why, concerns=concerns)
     notifications = [
         notification(config.cluster, update, current_status, reader, config.web_ui.url)
         for reader in config.notifiers

@@ -104,6 +104,8 @@ def find_runner(cluster: Cluster, history: PlanHistory, digest: str, view: RunSt
             return Runner(presence="executing")
         if view.stopped_as == WAITING and view.waits:
             return Runner(presence="waiting")
+    if view.outcome == "done" and not view.verdict and known_dead(view.operator):
+        return Runner(error="Its process exited during the final checks.")
     if alive:
         return Runner(presence="waiting")
     if requests and (last := requests[-1]).state == "failed":

@@ -98,7 +98,7 @@ async def approve(
     load = await _loader(digest, config)
     async with wiring.open_session(config, offline=True, load=load) as session:
         if not names and digest in session.journal.runs():
-            from pawl.app.reporting.report import promotion_blocker
+            from pawl.app.reporting.report import PromotionBlocker, promotion_blocker
 
             view = read_run_state(session.journal, digest)
             if view.regressions and view.outcome not in ENDED:
@@ -107,7 +107,10 @@ async def approve(
                 print(f"{by} accepted the regression of {', '.join(accepted)}")
                 print(f"next: {resume_command(digest)}")
                 return 0
-            if (blocker := promotion_blocker(session, digest)) is None:
+            blocker, status = promotion_blocker(session, digest), read_status(session)
+            if blocker is None and status.run == digest and status.kind in ("mixed", "problems"):
+                blocker = PromotionBlocker(run=digest, plan=view.plan, why=status.why)
+            if blocker is None:
                 raise Refused(
                     [f"run {digest} has no problems to accept; `pawl runs` shows its status"]
                 )

@@ -18,7 +18,7 @@ from pawl.core.model.events import PlanCanceled, StopObserved
 from pawl.core.model.holder import describe_holder
 from pawl.core.model.plan import ForeignPlan, Plan
 from pawl.core.model.plural import abbreviate, counted
-from pawl.core.model.run_state import ENDED, STARTING, SUPERSEDED, RunState, resume_command
+from pawl.core.model.run_state import ENDED, GATES, STARTING, SUPERSEDED, RunState, resume_command
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.core.scheduling import scheduling
 
@@ -67,7 +67,7 @@ class Runner(msgspec.Struct, frozen=True, kw_only=True):
         presence: "executing" if it executes the run, and "waiting" if it is alive and will start or
             continue the run. "expected" is a job that cannot be seen, such as a cron job or one on
             another runner of a shared database.
-        error: Why the last process exited before it could start or continue the run, if known.
+        error: Why the last process exited before it could start, continue or evaluate the run.
     """
 
     presence: Literal["none", "expected", "waiting", "executing"] = "none"
@@ -83,6 +83,7 @@ class ClusterFacts(msgspec.Struct, frozen=True, kw_only=True):
         plan: The plan that is running or will run next, if it exists and can be read.
         view: The state of that plan's run, which may have only approvals. Otherwise, `latest`.
         canceled: The cancellation of the newest plan, if no plan will run.
+        successor: The digest of a newer, approved plan that a process keeps from being the next.
         changed_at: The Unix time of the latest approval, request or event of the run.
     """
 
@@ -92,6 +93,7 @@ class ClusterFacts(msgspec.Struct, frozen=True, kw_only=True):
     view: RunState = RunState()
     runner: Runner = Runner()
     canceled: PlanCanceled | None = None
+    successor: str = ""
     changed_at: float = 0.0
 
 
@@ -100,7 +102,7 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         why: What is happening, or the reason why nothing is.
-        concerns: A sentence for each problem that the latest run has left.
+        concerns: A sentence for each problem that the latest run has left, and for a `successor`.
         command: The next command, if an operator has to act.
         actions: What an operator can do now, most likely action first.
         done: The number of completed steps. Like `steps`, it is 0 for a run that has ended.
@@ -143,6 +145,8 @@ def cluster_status(facts: ClusterFacts, now: float, policy: PolicyConfig) -> Clu
     is_accepted = facts.latest.approved(facts.latest.plan, facts.latest.run)
     has_leftovers = bool(concerns) or status.kind in ("rolled-back", "problems")
     needs_attention = status.kind in BLOCKED or (has_leftovers and not is_accepted)
+    if facts.successor and status.kind not in ACTIVE:
+        concerns, needs_attention = (*concerns, _successor_concern(facts)), True
     return replace(status, concerns=concerns, needs_attention=needs_attention)
 
 
@@ -172,6 +176,9 @@ def _without_plan(facts: ClusterFacts) -> ClusterStatus:
         kind, why = "running", "All steps are done. The final checks are running."
     elif view.has_problems:
         kind, command = "problems", f"pawl report {view.run}"
+    elif facts.runner.error and facts.stop and not view.verdict:  # Old runs have neither record.
+        kind, command = "problems", f"pawl report {view.run}"
+        why = f"All steps are done, but the run has no verdict. {facts.runner.error}"
     elif view.is_rollback:
         kind, why = "rolled-back", view.verdict or "The upgrade was rolled back."
     elif _mixed_versions(facts.stop):
@@ -200,6 +207,9 @@ def _with_plan(
         return ClusterStatus(kind="stopped", why=plan.refusal(view.run), actions=(end,))
     if view.paused and presence == "executing":
         why = f"The run stops at its next safe point. Requested by {view.paused_by}: {view.paused}"
+        if _rolls_back_by_itself(view, policy):  # An operator's pause prevents that.
+            why += "\npawl then rolls back the nodes, unless you pause the run now."
+            return ClusterStatus(kind="pausing", why=why, actions=("pause", end))
         return ClusterStatus(kind="pausing", why=why, actions=(end,))
     if halted := _halted(plan, view):
         return replace(halted, command=command)
@@ -209,6 +219,11 @@ def _with_plan(
     if presence == "executing":
         return ClusterStatus(kind="running", why=_progress(plan, view), actions=("pause", end))
     return _without_execution(facts, command, end, now, policy)
+
+
+def _rolls_back_by_itself(view: RunState, policy: PolicyConfig) -> bool:
+    has_failed = view.paused_by == GATES and bool(view.metric_checks and view.metric_checks.failed)
+    return has_failed and policy.metric_checks.on_fail == "roll-back-nodes"
 
 
 def _aborting(facts: ClusterFacts) -> ClusterStatus:
@@ -269,6 +284,9 @@ def _without_execution(
     start: tuple[Action, ...] = ("run", "run-now", end) if held else ("run", end)
     if held and held.until is None:
         return ClusterStatus(kind="stopped", why=held.why, actions=("run-now", end))
+    if held and runner.presence == "expected":
+        why = f"{held.why}\nIt depends on a job that calls `pawl run`: no local process is waiting."
+        return ClusterStatus(kind="waiting", why=why, actions=start)
     if held and runner.presence != "none":
         return ClusterStatus(kind="waiting", why=held.why, actions=("run-now", end))
     if runner.presence == "waiting":
@@ -325,6 +343,8 @@ def _concerns(facts: ClusterFacts) -> tuple[str, ...]:
     if stop and stop.down:
         verb = "were" if len(stop.down) > 1 else "was"
         concerns.append(f"{abbreviate(stop.down)} {verb} still down when the run stopped.")
+    elif latest.has_problems and latest.run != facts.view.run:  # The next plan hides its verdict.
+        concerns.append(f"The previous run had problems: see `pawl report {latest.run}`.")
     if latest.outcome not in ENDED:  # The versions of an unfinished run are mixed by design.
         if latest.run != facts.view.run:
             concerns.append(f"Run {latest.run} is unfinished. The rollback ends it.")
@@ -333,6 +353,19 @@ def _concerns(facts: ClusterFacts) -> tuple[str, ...]:
     elif stop is None and latest.outcome == "aborted":
         concerns.append("pawl did not record the versions, which may be mixed.")
     return tuple(concerns)
+
+
+def _successor_concern(facts: ClusterFacts) -> str:
+    digest = facts.successor[:12]
+    if facts.view.run:
+        return (
+            f"Rollback {digest} is approved, but nobody has started it. "
+            f"To end this run with it: `pawl run {digest}`"
+        )
+    return (
+        f"The newer plan {digest} is approved, but a process still waits to start this plan. "
+        "Cancel this plan to use the newer one."
+    )
 
 
 def _mixed_versions(stop: StopObserved | None) -> str:

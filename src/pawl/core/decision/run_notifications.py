@@ -48,7 +48,9 @@ class RunNotification(Notification, frozen=True, kw_only=True):
 
     @property
     def text(self) -> str:
-        out = [single_line(self.why), "", f"Command: {self.command}"]
+        # The indentation keeps a line of the message from imitating the command.
+        message = "\n  ".join(map(single_line, self.why.split("\n")))
+        out = [message, "", f"Command: {self.command}"]
         return "\n".join([*out, *([f"Web UI: {self.link}"] if self.link else [])]) + "\n"
 
 

@@ -36,7 +36,7 @@ END_FIRST = (
 )
 """The message and remedy that are shown when an interrupted step of an earlier run prevents a new
 plan."""
-RESUMED_BY_PLAN = "No action is required: the plan completes the interrupted step first."
+RESUMED_BY_PLAN = "Run the plan soon. It completes the interrupted step first."
 
 
 def _live_component(host: str, component: str, state: ClusterState) -> Installed:

@@ -192,6 +192,30 @@ def test_unschedulable_pod_blocks_replacement_and_warns_for_in_place_upgrade() -
     assert in_place["PAWL-W121"].startswith("warning")
 
 
+@pytest.mark.parametrize(
+    ("kind", "budget", "severity"),
+    [
+        ("Deployment", None, "info"),
+        ("StatefulSet", {"max_unavailable": "1"}, "info"),
+        ("StatefulSet", None, "warning"),
+    ],
+)
+def test_node_bound_pod_needs_no_action_only_if_others_can_serve_for_it(
+    kind: str, budget: dict[str, object] | None, severity: str
+) -> None:
+    s, given = replace(state(), budgets=()), facts(budget)
+    controller = replace(given.controllers[0], kind=kind)
+    pods = tuple(
+        replace(
+            p, owner=controller.key, shape=replace(p.shape, node_selector=((HOSTNAME, p.node),))
+        )
+        for p in given.pods
+    )
+    given = replace(given, controllers=(controller,), pods=pods)
+    forecast = forecast_drains(given, s, IN_PLACE, eviction_timeout=900.0)
+    assert found(forecast, s)["PAWL-W121"].startswith(severity)
+
+
 @pytest.mark.parametrize("zones", ["abc", "aaa"])
 def test_zonal_volumes_require_one_pool_per_zone(zones: str) -> None:
     """A machine group may create the next machine in any zone, and the old nodes are cordoned."""

@@ -361,7 +361,8 @@ def _relevant_obstacles(move_plan: MovePlan) -> Iterator[Obstacle]:
     """Yield the obstacles that affect the run. A loss of capacity counts only if it is downtime
     that no other finding reports."""
     moving = {w.key for w in move_plan.workloads if w.moving}
-    down = {o.workload for o in move_plan.obstacles if o.code == Code.NODE_BOUND_POD}
+    bound = (o for o in move_plan.obstacles if o.code == Code.NODE_BOUND_POD)
+    down = {o.workload for o in bound if o.needs_attention}
     down |= {w.key for w in move_plan.workloads if not w.ready}
     for o in move_plan.obstacles:
         if o.code == Code.EVICTION_DOWNTIME and (o.severity is Severity.INFO or o.workload in down):

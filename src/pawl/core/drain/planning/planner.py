@@ -387,6 +387,15 @@ def node_bound_obstacles(
             }
         if causes:
             nodes = sorted(causes)
+            # A pod of another kind may be a shard or a primary, unless a PDB allows its absence.
+            is_redundant = controller.kind == "Deployment" or constraints.budgets.selecting(pods)
+            severity = Severity.INFO if is_redundant and not is_down else Severity.WARNING
+            if is_down:
+                remedy = "Notify its users, or run a replica on another node."
+            elif is_redundant:
+                remedy = "No action is needed: its pods on other nodes keep serving."
+            else:
+                remedy = "Check that its pods on other nodes can serve without this one."
             yield Obstacle(
                 code=Code.NODE_BOUND_POD,
                 workload=key,
@@ -398,10 +407,8 @@ def node_bound_obstacles(
                     "and "
                     "uncordoned."
                 ),
-                remedy="Notify its users, or run a replica on another node."
-                if is_down
-                else "No action is needed: its pods on other nodes keep serving.",
-                severity=Severity.WARNING if is_down else Severity.INFO,
+                remedy=remedy,
+                severity=severity,
                 downtime="node-bound" if is_down else None,
                 nodes=tuple(nodes),
             )

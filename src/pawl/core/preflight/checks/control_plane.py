@@ -43,7 +43,7 @@ def servers_ready(facts: Facts) -> Iterator[Finding]:
                 if blocks
                 else "was left out of service by an interrupted upgrade step.",
                 interrupted.END_FIRST if blocks else interrupted.RESUMED_BY_PLAN,
-                resolved=not blocks,
+                warn=not blocks,
             )
         elif not found.is_reliable or a.version is None:
             yield finding(
@@ -249,7 +249,7 @@ def controllers(facts: Facts) -> Iterator[Finding]:
                 subject,
                 "was left stopped by an interrupted upgrade step.",
                 interrupted.RESUMED_BY_PLAN,
-                resolved=True,
+                warn=True,
             )
         elif found.works and installed.pod and not installed.selected_version:
             continue  # H018 reports why the version is unknown.
