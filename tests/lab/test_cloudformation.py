@@ -44,6 +44,7 @@ def test_trial_upgrades_and_rolls_back_a_stack_without_a_lost_write(
     aws = ImmutableCluster(lab)
     for name, value in aws.account.environment.items():
         monkeypatch.setenv(name, value)
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     credentials.create(tmp_path)
     for name in ("ca.crt", "admin.crt", "admin.key"):  # The machines use the lab's CA.
         shutil.copy(lab.dir.pki / name, tmp_path)
