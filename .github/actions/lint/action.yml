@@ -22,7 +22,7 @@ runs:
   steps:
     - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
       with:
-        python-version: "3.12"
+        python-version: "3.15"
     - shell: bash
       run: | # -I prevents Python from importing untrusted files in the checkout, such as pip.py
         python -I -m pip install --quiet "$GITHUB_ACTION_PATH/../../.."
