@@ -64,7 +64,7 @@ async def with_terraform_groups(
         for entry in finder.groups(draft.config.get("groups", ()))
         if has_access or entry["role"] != "etcd"
     ]
-    config = draft.config | {"groups": groups}
+    config: dict[str, Any] = draft.config | {"groups": groups}
     if "load_balancer" not in config:
         config |= finder.balancer_section(config.get("api", {}).get("port", 6443))
     notes = [*draft.notes, *map(single_line, finder.notes)]

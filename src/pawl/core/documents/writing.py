@@ -21,7 +21,7 @@ class _Resolver(yaml.resolver.Resolver):
     """An unquoted scalar is a string only if both kubectl and PyYAML read it as one."""
 
     def resolve(self, kind: Any, value: Any, implicit: Any) -> Any:
-        tag = super().resolve(kind, value, implicit)  # type: ignore[no-untyped-call]
+        tag = super().resolve(kind, value, implicit)
         is_plain_string = tag == f"{TAG}str" and implicit[0]
         return TAG + type(scalar(value)).__name__ if is_plain_string else tag
 

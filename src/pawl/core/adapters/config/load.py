@@ -72,10 +72,10 @@ def _with_absolute_paths(config: Config, base: Path) -> Config:
         if (location := getattr(config.artifacts, name)) and not semantics.is_url(location)
     }
     state = config.state.replace("{cluster}", config.cluster)
-    config = structure.map_local_paths(config, Config, absolute)
+    mapped: Config = structure.map_local_paths(config, Config, absolute)
     return msgspec.structs.replace(
-        config,
+        mapped,
         state=absolute(state),
-        layout=config.layout.for_cluster(config.cluster),
-        artifacts=msgspec.structs.replace(config.artifacts, **repositories),
+        layout=mapped.layout.for_cluster(config.cluster),
+        artifacts=msgspec.structs.replace(mapped.artifacts, **repositories),
     )
