@@ -48,8 +48,8 @@ class CloudFormation:
     Attributes:
         parameter_store: The values in Systems Manager, by name.
         denied: The operations that IAM denies.
-        failures: The reason with which the next operation in each status fails, such as
-            `{"UPDATE_IN_PROGRESS": "..."}`.
+        failures: The reason with which the next operation in each status fails after its last
+            resource, such as `{"UPDATE_IN_PROGRESS": "..."}`.
     """
 
     def __init__(self, region: str, endpoint: str = "api.example.com") -> None:
@@ -168,12 +168,15 @@ class CloudFormation:
 
     def _begin(self, stack: Stack, operation: str, work: Callable[[], None]) -> None:
         def end() -> None:
-            stack.reason = self.failures.pop(stack.status, "")
+            stack.reason, previous = self.failures.pop(stack.status, ""), stack.inputs
             try:
-                if not (stack.reason and operation == "UPDATE"):
-                    work()
+                work()
             except ClientError as error:
                 stack.reason = str(error)
+            if stack.reason and operation == "UPDATE":
+                # A rollback is an update to the previous parameters, so it also applies their
+                # sizes (code-dot-org/code-dot-org#12252).
+                stack.apply(previous, self._resources)
             failed = "UPDATE_ROLLBACK_COMPLETE" if operation == "UPDATE" else f"{operation}_FAILED"
             stack.status = failed if stack.reason else f"{operation}_COMPLETE"
 

@@ -21,6 +21,7 @@ from pawl.core.model.errors import CheckExpired, StepFailed, Temporary
 from pawl.core.model.facts.groups import GroupProgress, GroupRole, Machine, Replacement
 from pawl.core.model.settings.cloudformation import CloudFormationConfig
 from pawl.core.model.settings.groups import GroupConfig
+from pawl.core.ports.groups import Gate
 from pawl.infra.aws.driver import AsgDriver
 from pawl.infra.aws.stack_discovery import add_stack_settings
 from pawl.infra.aws.stack_publisher import StackPublisher
@@ -71,6 +72,15 @@ class Web:
         found = await self.publisher.problems(actions, state or cluster())
         return [f"{problem.message} {problem.remedy}" for problem in found]
 
+    async def publish(self, version: str, gate: Gate = checkpoint) -> None:
+        """Publish like a step, which is repeated after the update of the sizes."""
+        try:
+            await self.driver.publish(version, gate)
+        except Temporary as error:
+            if "now has the live sizes" not in str(error):
+                raise
+            await self.driver.publish(version, gate)
+
     async def outdated(self) -> set[bool]:
         return {machine.outdated for machine in (await self.driver.describe(fresh=True)).machines}
 
@@ -85,7 +95,7 @@ async def assert_publishes(account: StackAccount, stack: Stack, *groups: GroupCo
     assert (stack.updated, stack.inputs.parameters) == (None, parameters)
     assert not account.emulator.change_sets
     revision = (await web.driver.describe()).revision
-    await web.driver.publish(NEW, checkpoint)
+    await web.publish(NEW)
     assert (await web.driver.describe()).revision != revision
     updated = stack.updated
     await web.driver.publish(NEW, checkpoint)
@@ -118,7 +128,7 @@ async def test_rollback_restores_the_template_and_other_parameters_are_kept(
     assert stack.inputs.parameters == {"Version": f"v{OLD}", "Token": "x"}
 
 
-@pytest.mark.parametrize(
+KEPT_SIZES = pytest.mark.parametrize(
     ("declared", "live"),
     [
         ({}, (1, 4, 4)),
@@ -133,12 +143,32 @@ async def test_rollback_restores_the_template_and_other_parameters_are_kept(
         ({}, (2, 9, 3)),
     ],
 )
+
+
+@KEPT_SIZES
 async def test_live_size_and_limits_are_kept(
     account: StackAccount, declared: dict[str, Any], live: tuple[int, int, int]
 ) -> None:
     stack = account.create(account.group(**declared), MAPPINGS, Size="2", Limit="3")
     account.resize(stack, MinSize=live[0], MaxSize=live[1], DesiredCapacity=live[2])
     await assert_publishes(account, stack)
+
+
+@KEPT_SIZES
+async def test_version_that_cloudformation_rolls_back_keeps_the_instances(
+    account: StackAccount, declared: dict[str, Any], live: tuple[int, int, int]
+) -> None:
+    async def gate() -> None:
+        (change_set,) = account.emulator.change_sets.values()
+        if change_set.inputs.parameters["Version"] == NEW:
+            account.emulator.failures["UPDATE_IN_PROGRESS"] = "The image does not exist."
+
+    stack = account.create(account.group(**declared), MAPPINGS, Size="2", Limit="3")
+    account.resize(stack, MinSize=live[0], MaxSize=live[1], DesiredCapacity=live[2])
+    web, before = Web(account, config(stack)), account.live(stack)
+    with pytest.raises(StepFailed, match="UPDATE_ROLLBACK_COMPLETE"):
+        await web.publish(NEW, gate)
+    assert (stack.inputs.parameters["Version"], account.live(stack)) == (OLD, before)
 
 
 @pytest.mark.parametrize(
@@ -198,7 +228,7 @@ async def test_resize_while_the_change_set_is_computed_is_noticed(account: Stack
     web = Web(account, config(stack), aws=aws)
     with pytest.raises(Temporary, match="has just been resized"):
         await web.driver.publish(NEW, checkpoint)
-    await web.driver.publish(NEW, checkpoint)
+    await web.publish(NEW)
     assert (stack.inputs.parameters["Version"], account.live(stack)[2]) == (NEW, 4)
 
 

@@ -6,7 +6,7 @@ The check before the approval and the update use the same function to create and
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from shlex import quote
 from typing import Any
@@ -68,7 +68,7 @@ class StackPublisher:
             stack = await stacks.describe(self._aws, name)
             for value in map(self._config.value_for, versions):
                 if self._needs_update(stack, value):
-                    async with self._checked_change_set(stack, members, value):
+                    async with self._next_change_set(stack, members, value):
                         pass
         except UnsafeUpdate as error:
             observed = state.group(self._group.name)
@@ -95,7 +95,7 @@ class StackPublisher:
 
     async def _update(self, stack: Stack, value: str, gate: Gate) -> None:
         _, members = await self._members()
-        async with self._checked_change_set(stack, members, value) as change_set:
+        async with self._next_change_set(stack, members, value) as change_set:
             for before in members.values():
                 if _sizes(await groups.describe(self._aws, before.name)) != _sizes(before):
                     raise Temporary(f"The group {before.name} has just been resized.", 5.0)
@@ -113,6 +113,8 @@ class StackPublisher:
                 f"{reason}. Find the cause with `{_events_command(stack.name)}`, fix it, then run "
                 "`pawl run`."
             )
+        if self._needs_update(stack, value):  # The next update must pass a gate of its own.
+            raise Temporary(f"The stack {stack.name} now has the live sizes, but not {value}.", 0.0)
 
     async def _members(self) -> tuple[str, dict[str, AutoScalingGroup]]:
         """Return the stack's name, and its groups that use the version parameter by their names."""
@@ -169,26 +171,40 @@ class StackPublisher:
         return stack.parameters[parameter] != value
 
     @asynccontextmanager
-    async def _checked_change_set(
+    async def _next_change_set(
         self, stack: Stack, members: Mapping[str, AutoScalingGroup], value: str
     ) -> AsyncIterator[ChangeSet]:
-        """Yield a change set that sets the version, or raise `UnsafeUpdate` if it does more."""
+        """Yield the change set to execute, or raise `UnsafeUpdate` if the version cannot be set.
+
+        A failed update returns to the previous parameters, and thus to their sizes. If those differ
+        from the live ones, the change set therefore corrects only the sizes.
+        """
         template, body = await self._template(stack)
-        values, declared = {self._config.parameter: value}, {}
+        sizes, declared = dict[str, str](), {}
         for name, group in members.items():
             for problem in await problems.stack_problems(self._aws, group, keeps_size=True):
                 if problem.kind == "rollout-on-publish":
                     raise UnsafeUpdate(problem.message, problem.remedy, problem.kind)
             declared[name] = stack_templates.properties(template, group.tags[LOGICAL_ID_TAG])
-            values |= stack_templates.parameters_that_keep_size(
+            sizes |= stack_templates.parameters_that_keep_size(
                 declared[name], stack.parameters, _sizes(group)
             )
-        async with self._change_sets.create(stack, values, body) as change_set:
-            self._require_only_templates(stack, members, change_set)
-            parameters = stack.parameters | values | change_set.resolved
-            for name, group in members.items():
-                if change_policy.group_change(change_set.changes, name):
-                    await self._require_same_size(group, declared[name], parameters, change_set)
+
+        @asynccontextmanager
+        async def checked(values: Mapping[str, str]) -> AsyncIterator[ChangeSet]:
+            async with self._change_sets.create(stack, values, body) as change_set:
+                self._require_only_templates(stack, members, values, change_set)
+                parameters = stack.parameters | dict(values) | change_set.resolved
+                for name, group in members.items():
+                    if change_policy.group_change(change_set.changes, name):
+                        await self._require_same_size(group, declared[name], parameters, change_set)
+                yield change_set
+
+        complete = {self._config.parameter: value, **sizes}
+        if sizes:
+            async with checked(complete):
+                pass
+        async with checked(sizes or complete) as change_set:
             yield change_set
 
     async def _template(self, stack: Stack) -> tuple[Mapping[str, Any], str]:
@@ -217,10 +233,15 @@ class StackPublisher:
         return template, body
 
     def _require_only_templates(
-        self, stack: Stack, members: Mapping[str, AutoScalingGroup], change_set: ChangeSet
+        self,
+        stack: Stack,
+        members: Mapping[str, AutoScalingGroup],
+        changed: Collection[str],
+        change_set: ChangeSet,
     ) -> None:
-        parameter = self._config.parameter
-        subject = f"Setting {parameter} in the CloudFormation stack {stack.name}"
+        """Check a change set that sets the `changed` parameters."""
+        parameter, names = self._config.parameter, " and ".join(changed)
+        subject = f"Setting {names} in the CloudFormation stack {stack.name}"
         if change_set.failure and not change_set.is_empty:
             raise UnsafeUpdate(
                 f"{subject} fails: {change_set.failure.rstrip('. ')}.",
@@ -237,11 +258,12 @@ class StackPublisher:
         if others := change_policy.other_changes(change_set.changes, members, templates):
             raise UnsafeUpdate(
                 f"{subject} would also {abbreviate(others, 10)}.",
-                f"Use {parameter} only in the launch templates of groups that have this role and "
-                "this `cloudformation.parameter` in pawl.yaml. If that is not possible, as with a "
-                f"nested stack, {_USE_COMMAND}.",
+                f"Use {names} only in the groups that have this role and this "
+                "`cloudformation.parameter` in pawl.yaml, and in their launch templates. If that "
+                f"is not possible, as with a nested stack, {_USE_COMMAND}.",
             )
-        if not change_policy.changes_template(change_set.changes, self._group.asg):
+        is_published = change_policy.changes_template(change_set.changes, self._group.asg)
+        if parameter in changed and not is_published:
             raise UnsafeUpdate(
                 f"{subject} would not change the template of {self._group.asg}.",
                 f"Use {parameter} in the launch template, and set the group's template version to "
