@@ -4,6 +4,8 @@
 # shellcheck disable=SC2153
 set -eu
 address=$(hostname -I | cut -d ' ' -f 1)
+# CloudFormation generates a name with capitals, which kubeadm rejects (kubernetes/kubernetes#82399).
+endpoint=$(echo "${ENDPOINT:-}" | tr '[:upper:]' '[:lower:]')
 download() { curl --fail --silent --show-error --location --retry 10 --retry-all-errors "$@"; }
 retry() { until "$@"; do sleep 5; done; }
 
@@ -47,7 +49,7 @@ nodeRegistration:
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 kubernetesVersion: v$VERSION
-controlPlaneEndpoint: "$ENDPOINT:6443"
+controlPlaneEndpoint: "$endpoint:6443"
 networking: {podSubnet: 10.244.0.0/16}
 etcd: {external: {endpoints: ["http://$ETCD:2379"]}}
 apiServer:
@@ -72,7 +74,9 @@ write_files() {
     echo "$CA_CERTIFICATE" | base64 -d >/etc/kubernetes/pki/ca.crt
     echo "$CA_KEY" | base64 -d >/etc/kubernetes/pki/ca.key
     if [ "$ROLE" = worker ]; then
-        phase kubeconfig kubelet
+        # From 1.33 on, `phase kubeconfig kubelet` would select an API server on this machine.
+        kubeadm kubeconfig user --config /etc/kubernetes/kubeadm.yaml --org system:nodes \
+            --client-name "system:node:$(hostname)" >/etc/kubernetes/kubelet.conf
         return
     fi
     echo "$SERVICE_ACCOUNT_KEY" | base64 -d >/etc/kubernetes/pki/sa.key

@@ -99,7 +99,17 @@ def test_failed_deletion_ends_with_the_command_that_completes_it(
 
 
 @pytest.mark.parametrize(
-    ("option", "text"), [("--to=1.34.3", "pass --yes"), ("--to=1.34", "such as 1.34.3")]
+    ("option", "text"),
+    [
+        ("--to=1.34.3", "pass --yes"),
+        ("--to=1.33.5", "pass --yes"),
+        ("--to=1.34", "such as 1.34.3"),
+        ("--to=1.99.0", "such as 1.34.3"),
+        ("--from=1.30.3", "such as 1.34.3"),
+        ("--from=1.34.3", "must be newer"),
+        ("--from=1.35.0", "must be newer"),
+        ("--from=1.32.3", "at most the one minor version"),
+    ],
 )
 def test_nothing_is_created_without_consent_and_valid_options(
     account: StackAccount, option: str, text: str
