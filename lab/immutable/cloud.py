@@ -96,6 +96,7 @@ def serve_api(
         "AWS_ACCESS_KEY_ID": "pawl",
         "AWS_SECRET_ACCESS_KEY": "lab",
         "AWS_DEFAULT_REGION": REGION,
+        "AWS_EC2_METADATA_DISABLED": "true",
     }
     os.environ.update(environment, AWS_ACCESS_KEY_ID="lab")
     threading.Thread(target=server.serve_forever, daemon=True).start()

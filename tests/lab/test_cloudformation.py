@@ -29,6 +29,7 @@ from support.lab.service_user import ServiceUser
 
 pytestmark = pytest.mark.conda
 SETTINGS = {
+    "api": {"direct": False},  # `pawl init` sets this outside the VPC, where a trial runs.
     "artifacts": msgspec.to_builtins(LAB_ARTIFACTS),
     "policy": {"soak": {"control_plane": 5, "node": 5}},
     "load_balancer": {"drain_delay": 5, "drain_timeout": 10},  # The lab's delay is 3 seconds.
@@ -44,7 +45,6 @@ def test_trial_upgrades_and_rolls_back_a_stack_without_a_lost_write(
     aws = ImmutableCluster(lab)
     for name, value in aws.account.environment.items():
         monkeypatch.setenv(name, value)
-    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     credentials.create(tmp_path)
     for name in ("ca.crt", "admin.crt", "admin.key"):  # The machines use the lab's CA.
         shutil.copy(lab.dir.pki / name, tmp_path)
