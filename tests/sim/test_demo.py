@@ -109,7 +109,7 @@ def test_demo_upgrades_and_leaves_a_cluster_that_can_be_rolled_back(tmp_path: Pa
     assert versions(tmp_path) == ({NEW}, {OLD, NEW})
     title = f"partial rollback to Kubernetes {OLD} (the API servers stay at {NEW})"
     assert title in pawl(tmp_path, "report")
-    assert "Nodes" in pawl(tmp_path, "plan", "--to", NEW)
+    assert "Nodes" in pawl(tmp_path, "plan", "--to", NEW, "--details")
 
 
 def test_prepare_changes_no_version_and_starts_no_run(sandbox: Path) -> None:
@@ -118,7 +118,7 @@ def test_prepare_changes_no_version_and_starts_no_run(sandbox: Path) -> None:
     pawl(sandbox, "approve", digest)
     assert f"To upgrade, run `pawl run {digest[:12]}`." in pawl(sandbox, "run", "--prepare")
     assert versions(sandbox) == ({OLD}, {OLD})
-    assert "no run yet" in pawl(sandbox, "runs")
+    assert "nobody has started it" in pawl(sandbox, "runs")
 
 
 def test_crash_scenario_resumes_the_killed_run(tmp_path: Path) -> None:

@@ -452,9 +452,10 @@ async def test_image_that_contradicts_its_tag_stops_the_run(
     )
     cluster.world.hosts["cp-1"].image_id, group.image_id = "api@sha256:old", f"api@sha256:{canary}"
     hook = At("after", "surge", lambda: setattr(group, "image_id", "api@sha256:moved"))
+    old = {*group.revisions}
     ended = await run_plan(cluster, plan, hook=hook)
     assert message in ended.why
-    assert [*group.revisions.values()].count(group.revision) == replaced
+    assert len(old - {*group.revisions}) == replaced
     assert_settled(cluster)
 
 

@@ -78,7 +78,7 @@ async def test_completed_run_reports_its_failed_attempt_and_rollback_in_every_fo
     assert report.redundancy
     assert report.redundancy.seconds < 600, "the member was healthy again after the rollback"
     text = markdown.render(report)
-    assert re.findall(r"(?m)^## (.*)", text)[:2] == ["Indicators", "Incidents"]
+    assert re.findall(r"(?m)^## (.*)", text)[:3] == ["Follow-up tasks", "Indicators", "Incidents"]
     assert f"| {step} | done after 1 failed attempt |" in text
     for rendered in (text, markup.unescape(html.render(report)), document(report, "json")):
         assert "etcd 3.6.14 on etcd-2 did not become healthy" in rendered
@@ -165,11 +165,11 @@ async def test_error_text_from_a_host_cannot_become_markup() -> None:
 
 
 @virtual
-async def test_report_of_a_kubeadm_upgrade_ends_with_the_remaining_tasks() -> None:
+async def test_report_of_a_kubeadm_upgrade_begins_with_the_remaining_tasks() -> None:
     cluster = simulated(kubeadm=True, etcd_version="3.6.8")
     plan = plan_with_drain_forecast(cluster, FULL_UPGRADE)
     await run_plan(cluster, plan)
-    tasks = markdown.render(report_of(cluster, plan)).rpartition("\n## ")[2]
+    tasks = markdown.render(report_of(cluster, plan)).split("\n## ")[1]
     assert tasks.startswith("Follow-up tasks")
     assert "configuration management" in tasks
     assert "etcd snapshot" in tasks

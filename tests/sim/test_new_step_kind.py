@@ -78,6 +78,9 @@ def kinds_by_other_module() -> dict[str, set[str]]:
         module = file.relative_to(SOURCE).as_posix()
         if not module.startswith(STEP_PACKAGES):
             tree = ast.parse(file.read_text())
+            for node in ast.walk(tree):
+                if isinstance(node, ast.arg):  # A parameter's type does not select a kind.
+                    node.annotation = None
             if used := {n.id for n in ast.walk(tree) if isinstance(n, ast.Name)} & kinds:
                 found[module] = used
     return found

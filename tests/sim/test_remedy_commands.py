@@ -437,6 +437,10 @@ OWN_TESTS = {
 
 SCAN = "conformance/check/test_scan_live.py::test_scan_reports_findings_and_unreadable_sources"
 EXCEPTIONS = {
+    # The command follows a pause, not the plan with the finding.
+    (Code.CLOUD_CREDENTIALS_EXPIRE, "run"): (
+        "sim/test_aws_access.py::test_run_pauses_before_its_credentials_expire"
+    ),
     # These commands log in to hosts, or read a Terraform state.
     (Code.STATE_UNREAD, "config check"): "",
     (Code.NO_UPGRADE_METHOD, "init"): "lab/test_init.py",

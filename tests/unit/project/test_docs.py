@@ -150,7 +150,7 @@ def _documented_commands() -> dict[str, list[str]]:
         for line in text.replace("\\\n", " ").splitlines():
             found = re.match(r"\s*(?:\$ |(?:- )?(?:run: )?)pawl ([a-z].*)", line)
             found = found or re.search(r"\| pawl ([a-z][^`|]*)", line)
-            if not found or found[1].split()[0] not in names or "[" in found[1]:
+            if not found or found[1].split()[0] not in names or re.search(r"[\[`]", found[1]):
                 continue
             words = re.split(r" #| \|+ | >+ | && |  |; ", found[1].replace("…", ""))[0]
             shown[f"{name}: pawl {words}"] = shlex.split(re.sub(r"\$\([^)]*\)", "x", words))

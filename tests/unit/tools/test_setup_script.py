@@ -130,7 +130,7 @@ def test_docker_engines_containerd_is_accepted(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("version", "code"), [("1.9", 1), ("1.24.4", 1), ("1.26.0", 0), ("1.100.1", 0), ("", 1)]
+    ("version", "code"), [("1.9", 1), ("1.24.4", 1), ("1.27.0", 0), ("1.100.1", 0), ("", 1)]
 )
 def test_old_go_is_detected(tmp_path: Path, version: str, code: int) -> None:
     script = f"go() {{ echo go version go{version} linux/amd64; }}; go_is_suitable"

@@ -92,8 +92,9 @@ def preview(
         return exit_codes.REFUSED
     if not facts.complete:
         return exit_codes.INCOMPLETE
-    has_warnings = any(o.severity == "warning" for o in move_plan.obstacles)
-    return exit_codes.FINDINGS if has_warnings else exit_codes.DONE
+    # Even if pawl resolves a permanent obstacle, it stalls the drains of other tools.
+    has_findings = any(o.severity == "warning" or o.blocks_forever for o in move_plan.obstacles)
+    return exit_codes.FINDINGS if has_findings else exit_codes.DONE
 
 
 def _resolve_release(text: str) -> str:

@@ -117,7 +117,7 @@ def test_every_object_is_counted_once() -> None:
 
 
 def nested(opening: str, closing: str) -> str:
-    return opening * 5_000 + closing * 5_000
+    return opening * 900 + closing * 900
 
 
 @pytest.mark.parametrize(
@@ -125,17 +125,22 @@ def nested(opening: str, closing: str) -> str:
     [
         CRONJOB + f"x: {nested('[', ']')}\n",
         CRONJOB + f"x: {nested('{a: ', '}')}\n",
-        CRONJOB + "x:\n  " + "- " * 5_000 + "a\n",
+        CRONJOB + "x:\n  " + "- " * 900 + "a\n",
         f'{{"apiVersion": "batch/v1beta1", "kind": "CronJob", "x": {nested("[", "]")}}}',
         "apiVersion: v1\nkind: List\nitems:\n- "
-        + "{kind: List, items: [" * 2_000
+        + "{kind: List, items: [" * 450
         + "{apiVersion: batch/v1beta1, kind: CronJob}"
-        + "]}" * 2_000,
+        + "]}" * 450,
     ],
 )
 def test_deep_nesting_is_read(text: str) -> None:
     """PyYAML's composer recurses in C and crashes the process at about 50,000 levels."""
     assert [r for r, *_ in found(text)] == ["api-removed"]
+
+
+def test_nesting_beyond_the_limit_of_libyaml_is_reported() -> None:
+    (unread,) = linted(CRONJOB + "x: " + "[" * 60_000 + "]" * 60_000).not_read
+    assert "nesting depth" in unread.why
 
 
 def test_excessive_alias_expansion_is_rejected_like_kubectl() -> None:
