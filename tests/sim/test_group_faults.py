@@ -9,15 +9,19 @@ from msgspec.structs import replace
 
 from pawl.app.reporting.report import report_on
 from pawl.core.model.errors import Fenced, Refused, StepFailed
-from pawl.core.model.facts.groups import GroupProblem, GroupRole
+from pawl.core.model.events import StepStarted
+from pawl.core.model.facts.groups import Group, GroupProblem, GroupRole
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.simulator.cluster import SimCluster, SimLock
 from pawl.simulator.journal import MemoryJournal
+from pawl.simulator.world import World
 from support.groups import ALL_ROLES
+from support.sampling import sampled
 from support.sim.group_runs import At, abort, changes, complete, kill, target_for
-from support.sim.groups import POLICY, assert_settled, edit_template, grouped
+from support.sim.groups import POLICY, assert_settled, edit_template, grouped, stacked_group
 from support.sim.harness import (
+    RUN,
     Crash,
     build_plan,
     plan_with_drain_forecast,
@@ -30,6 +34,7 @@ from support.sim.rollback import roll_back
 
 SURGING = ["control-plane", "worker"]
 WORKERS = target_for("worker")
+RELAPSES = [f"{role}/{mode}" for role in (*SURGING, "stacked") for mode in ("surge", "none")]
 
 
 @pytest.mark.parametrize("role", SURGING)
@@ -247,6 +252,50 @@ async def test_outdated_machine_from_a_warm_pool_is_not_a_successor() -> None:
     ended = await run_plan(cluster, build_plan(cluster, WORKERS), hook=hook)
     assert ended.outcome == "failed"
     assert "not created from the current template" in ended.why
+    assert_settled(cluster)
+
+
+@pytest.mark.parametrize("case", sampled(RELAPSES, "worker/surge", "stacked/surge"))
+@virtual
+async def test_machines_that_keep_turning_outdated_are_not_replaced_forever(case: str) -> None:
+    """A new machine passes its checks and is then reported as outdated, as is its successor."""
+    role, mode = case.split("/")
+    surge = mode == "surge"
+    cluster = (
+        grouped(role, surge=surge)
+        if role != "stacked"
+        else stacked_group(surge=surge, etcd_version="3.6.14")
+    )
+    (group,) = cluster.world.groups.values()
+    group.revision += 1
+    same = Target(kubernetes=group.version)
+    plan, describe, is_false = build_plan(cluster, same), group.describe, True
+
+    def describe_falsely(world: World) -> Group:
+        assert group.launches <= 4
+        is_last = (
+            is_false
+            and group.launches >= 3
+            and any(
+                isinstance(e, StepStarted) and e.step.endswith(f"{group.name}/verify")
+                for e in cluster.journal.events(RUN)
+            )
+        )
+        found = describe(world)
+        if not is_last or any(p.replacements for p in world.lease.progress):
+            return found
+        false = (f"{group.name}-new-1", f"{group.name}-new-4")
+        listed = (replace(m, outdated=m.id in false) for m in found.machines)
+        return replace(found, machines=tuple(listed))
+
+    vars(group)["describe"] = describe_falsely
+    for _ in range(2):
+        ended = await run_plan(cluster, plan)
+        assert "replaces no more machines" in ended.why
+        assert (ended.outcome, group.launches) == ("failed", 4)
+        resume(cluster)
+    is_false = False
+    await complete(cluster, plan)
     assert_settled(cluster)
 
 

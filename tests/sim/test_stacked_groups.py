@@ -193,6 +193,24 @@ async def test_member_of_a_vanished_machine_is_removed(victim: str) -> None:
 
 
 @virtual
+async def test_repair_begins_with_the_machine_whose_member_is_down() -> None:
+    cluster = new_cluster()
+    world = cluster.world
+    await complete(cluster, build_plan(cluster, Target(kubernetes=PATCH)))
+    first, _, last = sorted(world.groups[GROUP].revisions)
+    world.crashing.add((f"kube-apiserver@{first}", PATCH))
+    world.crash_loop(world.hosts[first], "kube-apiserver")
+    world.power_off(last)
+    await cluster.session().clock.sleep(120)
+
+    repair = await planned_rollback(cluster.session(), RUN)
+    await complete(cluster, repair, "repair")
+
+    assert changes(cluster, "remove-member")[3:] == [last, first]
+    assert_settled(cluster)
+
+
+@virtual
 async def test_successor_with_other_data_removes_no_member() -> None:
     cluster = new_cluster()
     cluster.world.etcd.corrupt.add(f"{GROUP}-new-1")
@@ -300,6 +318,32 @@ async def test_cluster_recovers_from_a_kill_around_each_membership_change(case: 
     else:
         await complete(cluster, plan)
     assert_runs(cluster, NEW, NEW_ETCD)
+
+
+LOSSES = [
+    "/".join(case)
+    for case in product(
+        ("before", "after"),
+        ("add-to-balancer", "remove-from-balancer", "remove-member"),
+        ("resume", "abort"),
+    )
+]
+
+
+@pytest.mark.parametrize("case", sampled(LOSSES, "before/remove-member/resume"))
+@virtual
+async def test_successor_that_vanishes_while_pawl_is_down_is_replaced(case: str) -> None:
+    when, effect, then = case.split("/")
+    cluster = new_cluster()
+    world, plan = cluster.world, build_plan(cluster, Target(kubernetes=PATCH))
+    with pytest.RaisesGroup(Crash, flatten_subgroups=True, allow_unwrapped=True):
+        await run_plan(cluster, plan, hook=At(when, effect, kill))
+    world.groups[GROUP].terminate(world, f"{GROUP}-new-1")
+    await cluster.session().clock.sleep(60)
+
+    await (complete if then == "resume" else abort)(cluster, plan)
+
+    assert_settled(cluster)
 
 
 @virtual

@@ -142,3 +142,18 @@ async def test_repair_of_a_machine_that_may_run_etcd_needs_the_printed_waiver() 
     result = await run_rollback(session, "", repair, by="ana", probe=False)
     assert result.done, result.ended.why
     assert drill.versions(API) == [OLD] * 3
+
+
+@virtual
+async def test_rollback_starts_no_more_plans_than_its_approval_covers() -> None:
+    drill = await small_drill(groups=("control-plane", "worker"))
+    drill.crash(API, "cp-1")
+    await drill.wait(120)
+    session = drill.cluster.session()
+    repair = (await find_rollback(session, RollbackRequest(kubernetes=OLD))).plan
+    assert repair is not None
+    with pytest.raises(Refused, match="starts no further plan") as refused:
+        await run_rollback(session, "", repair, by="ana", probe=False, follow_ups=0)
+    assert sum(group.launches for group in drill.world.groups.values()) == 1
+    assert await drill.pawl(first_advice(str(refused.value))) == 0
+    assert drill.versions(API) == [OLD] * 3

@@ -46,6 +46,9 @@ AUTOMATIC_ROLLBACK_ACTOR = "policy.metric_checks.on_fail"
 NOT_READY_SECONDS = 90.0
 """Longer than a controller manager needs to become the leader (15 s) and to mark a silent node as
 NotReady (--node-monitor-grace-period, 50 s)."""
+MAX_FOLLOW_UPS = 10
+"""The number of further plans that one approval covers. Each can replace machines, so faults that
+keep returning must not prolong a rollback forever."""
 
 
 async def run_rollback(
@@ -57,12 +60,13 @@ async def run_rollback(
     progress: Progress = SILENT,
     stop_listener: StopListener = no_stop_listener,
     probe: bool = True,
+    follow_ups: int = MAX_FOLLOW_UPS,
 ) -> RunResult:
     """Abort an upgrade run, record the user `by` as the approver of its rollback plan, execute that
     plan, and return the result.
 
     `rollback_plan` must come directly from `find_rollback`, never from the journal: it is not
-    verified again.
+    verified again. `follow_ups` limits the further plans (see `continue_rollback`).
     """
     abort_upgrade_run(cluster, run, by)
     own_plans.remember(cluster, rollback_plan)
@@ -77,7 +81,13 @@ async def run_rollback(
         probe=probe,
     )
     return await continue_rollback(
-        cluster, rollback_plan, result, progress=progress, stop_listener=stop_listener, probe=probe
+        cluster,
+        rollback_plan,
+        result,
+        progress=progress,
+        stop_listener=stop_listener,
+        probe=probe,
+        follow_ups=follow_ups,
     )
 
 
@@ -89,6 +99,7 @@ async def continue_rollback(
     progress: Progress,
     stop_listener: StopListener,
     probe: bool,
+    follow_ups: int = MAX_FOLLOW_UPS,
 ) -> RunResult:
     """Plan a rollback's target again, run what its approval covers, and return the last result.
 
@@ -96,7 +107,8 @@ async def continue_rollback(
     a fault has stopped the rollback.
 
     Raises:
-        Refused: The repair was unnecessary, or the rest of the rollback has a blocker.
+        Refused: The repair was unnecessary, the rest of the rollback has a blocker, or it needs
+            more than `follow_ups` further plans.
     """
     origin, target = plan.origin, plan.target
     if origin is None:
@@ -114,6 +126,12 @@ async def continue_rollback(
         rest = await _plan_after_fault(cluster, plan, origin, result, progress)
     if rest is None:
         return result
+    if not follow_ups:
+        reason = (
+            "Components keep failing during this rollback, so pawl starts no further plan by "
+            "itself. Find the cause, and then continue the rollback:"
+        )
+        raise Refused([f"{reason}\n    {RollbackRequest.for_target(target).command} --yes"])
     cluster.journal.save_plan(rest)
     progress.on_message(overview.text(rest))
     by = f"the approval of plan {plan.digest[:12]}"
@@ -125,6 +143,7 @@ async def continue_rollback(
         progress=progress,
         stop_listener=stop_listener,
         probe=probe,
+        follow_ups=follow_ups - 1,
     )
 
 

@@ -44,8 +44,9 @@ def plan_control_plane_groups(draft: Draft, target: Version, *, soaks: bool = Tr
     leaders = {c.host for c in draft.state.controllers if c.leader}
     holding_back = joining.holding_back(draft)
 
-    def order(host: str) -> tuple[bool, bool, bool, str]:
-        return draft.state.is_serving(host), host in holding_back, host in leaders, host
+    def order(host: str) -> tuple[bool, bool, bool, bool, str]:
+        can_wait = not membership.blocks_join(draft.state, host)
+        return can_wait, draft.state.is_serving(host), host in holding_back, host in leaders, host
 
     old.sort(key=lambda it: order(it[1]))
     last_member = [host for _, host in old if host in holding_back][-1:]

@@ -32,7 +32,7 @@ from pawl.core.planning.backups import back_up
 from pawl.core.planning.draft import Draft
 from pawl.core.planning.etcd import needs_downgrade
 from pawl.core.preflight.checks.hosts import disk_blockers
-from pawl.core.rules import health, outages, quorum, rollback_limits
+from pawl.core.rules import health, membership, outages, quorum, rollback_limits
 from pawl.core.rules.deletions import runs_no_etcd
 from pawl.core.rules.etcd_data import old_binary_blocker
 from pawl.core.rules.health import API_SERVER
@@ -234,6 +234,8 @@ def add_machine_repairs(draft: Draft) -> None:
             phase = _phase(group.role)
             back_up(draft, f"{phase}/{release}/backup", _SNAPSHOT_REASON, phase=phase)
         groups.publish(draft, group, version, source=source)
+        # No machine can join while a stacked member is down.
+        broken.sort(key=lambda m: not membership.blocks_join(state, m.name))
         for machine in broken if has_api else _needed_for_api(state, group, broken):
             draft.add(
                 f"repair/{group.name}/{machine.name}",

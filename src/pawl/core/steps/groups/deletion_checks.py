@@ -100,14 +100,28 @@ async def _has_successor(ctx: Context, control: GroupControl) -> Verdict:
     return violated_if(new.pending or unhealthy_reason(group.role, new.name, ctx.state))
 
 
+def is_idle_surplus(ctx: Context, control: GroupControl) -> bool:
+    """Return whether the latest observation shows that the load balancer sends nothing to a surplus
+    API server. Its deletion must not wait for the servers that it was added to replace."""
+    if not control.record.discarding:
+        return False
+    host = control.record.machine.name
+    if ctx.ports.balancer is None:
+        return not ctx.state.is_serving(host)
+    entry = ctx.state.balancer_member(host)
+    return bool(ctx.state.balancer) and (entry is None or entry.check == "down")
+
+
 async def _keeps_api(ctx: Context, action: ReplaceMachine, control: GroupControl) -> Verdict:
-    """Check that the other API servers serve. One is enough if this one is already down."""
+    """Check that the other API servers serve. One is enough if this one has no clients."""
     host = action.host
     verdict = await control_plane_checks.can_stop(ctx, host, [health.API_SERVER])
     state, record = ctx.state, control.record
     others = [a.host for a in state.api_servers if a.host != host]
     if (others or record.surge or record.discarding) and not any(map(state.is_serving, others)):
         return Violated(f"no other API server is serving, so {host} must keep running.")
+    if is_idle_surplus(ctx, control):
+        return HOLDS
     if not any(a.host == host and a.ready for a in state.api_servers):
         return HOLDS if others else verdict
     for name in (g.name for g in ctx.ports.config.groups if g.role == "control-plane"):

@@ -121,6 +121,8 @@ class MachineReplacement:
             drains_early = action.role == "control-plane" and not action.maintenance
             note = await self._verify_successor(drains=drains_early)
             await self._taint_old_nodes()
+        elif surge and action.role == "control-plane" and await retirement.is_active(control):
+            await self._verify_successor_again()
         if await retirement.is_active(control):
             if action.role == "worker":  # A drain removes the pods that serve local traffic.
                 await balancers.leave(ctx, action, control)
@@ -135,6 +137,7 @@ class MachineReplacement:
                 template.require_published(ctx, action, group)
         was_gone = not await retirement.is_active(control)
         await retirement.delete(ctx, action, control)
+        await retirement.remove_lost_successors(ctx, control)
         if not surge:
             note = await self._verify_successor()
         new = (await control.describe()).machine(control.record.successor)
@@ -159,6 +162,7 @@ class MachineReplacement:
         if node := ctx.state.node_on(new.name):
             earlier = (self._step_ctx.milestone(SUCCESSORS) or "").split()
             self._step_ctx.reach(SUCCESSORS, " ".join(dict.fromkeys((*earlier, node.name))))
+        retirement.note_successor(ctx, action, new)
         note = successor.check_inheritance(ctx, self._control.record, node) if node else ""
         await balancers.join(ctx, self._control, new)
         if not drains:
@@ -176,6 +180,22 @@ class MachineReplacement:
         note += await balancers.wait_until_used(ctx, self._control, new)
         await observe_cluster(ctx)
         return note
+
+    async def _verify_successor_again(self) -> None:
+        """Verify the new machine before an interrupted deletion continues, because the group may
+        have replaced it since. The surge can no longer be reverted."""
+        ctx, action, control = self._ctx, self._action, self._control
+        try:
+            new = await successor.wait_until_healthy(ctx, action, control)
+        except BadMachine as error:
+            raise StepFailed(
+                f"{error}{await successor.launch_details(ctx, control)}\nThe deletion of "
+                f"{action.host} has begun, and needs a working successor.{NEXT_ACTION}Fix the "
+                "cause, terminate the new machine if it does not recover, then run `pawl run`."
+            ) from error
+        retirement.note_successor(ctx, action, new)
+        await balancers.join(ctx, control, new)
+        await successor.enter_service(ctx, action, new)
 
     async def _taint_old_nodes(self) -> None:
         """Taint the group's old workers, so that an evicted pod rarely has to move twice."""
@@ -197,7 +217,7 @@ class MachineReplacement:
         """Remove a failed machine if the old one still exists, and return the error message."""
         action, control = self._action, self._control
         report = f"{error}{await successor.launch_details(self._ctx, control)}\n"
-        rollback = " To return to the previous template, run `pawl rollback`."
+        rollback = " To revert the upgrade instead, run `pawl rollback`."
         rollback = rollback if action.changes_version and not self._ctx.plan.is_rollback else ""
         if control.record.surge:
             await self.revert(has_failed=True)
@@ -227,6 +247,7 @@ class MachineReplacement:
         await untaint_group(ctx, control)
         if membership.is_stacked(ctx, self._action.role):
             await membership.remove_abandoned(ctx, control)
+        await retirement.remove_lost_successors(ctx, control)
         await self._remove_surplus(has_failed=has_failed)
 
     async def _remove_surplus(self, *, has_failed: bool = False) -> None:

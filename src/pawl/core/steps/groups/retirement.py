@@ -16,7 +16,7 @@ from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.conditions import HOLDS, Verdict, Violated
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.facts.groups import Replacement
+from pawl.core.model.facts.groups import Machine, Replacement
 from pawl.core.model.plural import counted
 from pawl.core.ports.balancer import Balancer
 from pawl.core.ports.watch import WatchedVolume, WatchEvent
@@ -29,6 +29,7 @@ from pawl.core.steps.groups import balancers, membership
 from pawl.core.steps.groups.control import GroupControl, observe_cluster, polled_nodes
 from pawl.core.steps.groups.deletion_checks import (
     existing_hosts,
+    is_idle_surplus,
     is_orphan,
     is_unused,
     machine_conditions,
@@ -43,6 +44,9 @@ after 40 to 50 s (--node-monitor-grace-period)."""
 
 VOLUME_DETACH_SECONDS = 300.0
 """Timeout for all volumes to detach from a node before its machine is deleted."""
+
+_SUCCESSOR = "successor "
+"""The prefix of the milestones that store the node of a new machine, by machine name."""
 
 
 async def is_active(control: GroupControl) -> bool:
@@ -81,7 +85,7 @@ async def leave_service(ctx: Context, action: ReplaceMachine, control: GroupCont
         await etcd_health.prepare_stop(ctx, action.host, prefer, ctx.policy.recovery_timeout)
         return
     await balancers.wait_for_other_targets(ctx, control)
-    if action.role == "worker":
+    if action.role == "worker" or is_idle_surplus(ctx, control):
         await balancers.leave(ctx, action, control)
     elif await balancers.to_leave(ctx, control):  # Each load balancer can take minutes.
         await ctx.concurrently(
@@ -263,6 +267,21 @@ async def remove_leftovers(ctx: Context, control: GroupControl, node: str, backe
             ctx, "remove-from-balancer", backend, [unused], on_host=False
         ) as permit:
             await balancer.remove(backend, permit.epoch)
+
+
+def note_successor(ctx: Context, action: ReplaceMachine, new: Machine) -> None:
+    """Record a new control plane machine before it gets a backend, which can outlive it."""
+    if action.role == "control-plane" and not new.keeps_name:
+        node = ctx.state.node_on(new.name)
+        ctx.reach(_SUCCESSOR + new.name, node.name if node else "")
+
+
+async def remove_lost_successors(ctx: Context, control: GroupControl) -> None:
+    """Delete the Node and the backend of each recorded successor that its group has deleted."""
+    for milestone, node in ctx.view().step(control.record.step).milestones.items():
+        name = milestone.partition(_SUCCESSOR)[2]
+        if name and name not in await existing_hosts(ctx, control):
+            await remove_leftovers(ctx, control, node, name)
 
 
 async def _is_backend_unused(control: GroupControl, balancer: Balancer, backend: str) -> Verdict:

@@ -10,10 +10,11 @@ from pawl.core.engine import gate
 from pawl.core.engine.context import Condition, Context
 from pawl.core.model.actions import PublishTemplate, ReplaceMachine, VerifyGroup
 from pawl.core.model.actions.groups import IMAGES, GroupAction
+from pawl.core.model.errors import NEXT_ACTION, StepFailed
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine
-from pawl.core.model.plural import counted
+from pawl.core.model.plural import abbreviate, counted
 from pawl.core.steps.daemonsets import keeps_daemonsets, wait_for_daemonsets
 from pawl.core.steps.executors import performs
 from pawl.core.steps.groups import etcd_disk, retirement, successor, template
@@ -27,6 +28,11 @@ from pawl.core.steps.groups.replacement import (
 )
 from pawl.core.steps.node_checks import has_no_local_data
 from pawl.core.steps.restart_checks import new_pods_are_admitted
+
+_CANDIDATES = "candidates"
+"""The milestone that lists the IDs of the machines that a group's verification may replace."""
+_HANDLED = "handled "
+"""The prefix of the milestones for the machines that it has replaced or skipped, by ID."""
 
 
 @performs(PublishTemplate)
@@ -140,7 +146,10 @@ async def verify_group(action: VerifyGroup, ctx: Context) -> str:
         old = [control.record.machine] if control.unfinished else _old_machines(ctx, action, group)
         if not old:
             break
+        if not control.unfinished:
+            _require_progress(ctx, action, group, old)
         await replace_machine(_late_replacement(ctx, action, group, old[0]), ctx)
+        ctx.reach(_HANDLED + old[0].id)
         late += 1
     await untaint_group(ctx, control)
     await _wait_for(ctx, partial(_driver_blocker, group.name))
@@ -155,6 +164,24 @@ async def verify_group(action: VerifyGroup, ctx: Context) -> str:
         await ctx.concurrently(*(partial(successor.check_network, name=name) for name in names))
     await control.restore()
     return f"group {group.name} runs {action.target}{notes}."
+
+
+def _require_progress(ctx: Context, action: VerifyGroup, group: Group, old: list[Machine]) -> None:
+    """Limit the step to one replacement of each machine that existed before its first one.
+
+    Any later machine comes from the published template, so its successor would be no better. The
+    limit is in the journal, and holds across restarts whatever the machines report.
+    """
+    if not ctx.has_reached(_CANDIDATES):
+        ctx.reach(_CANDIDATES, " ".join(m.id for m in group.machines))
+    allowed = set((ctx.milestone(_CANDIDATES) or "").split()) - ctx.milestones(_HANDLED).keys()
+    if names := [m.name for m in old if m.id not in allowed]:
+        raise StepFailed(
+            f"group {group.name} still reports {abbreviate(names)} as outdated after a replacement "
+            f"from the template for {action.target}, so pawl replaces no more machines."
+            f"{NEXT_ACTION}Compare the template with these machines' versions. If they are "
+            "current, run `pawl run`. Otherwise, run `pawl runs abort`, and create a new plan."
+        )
 
 
 def _late_replacement(
