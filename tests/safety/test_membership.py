@@ -28,7 +28,16 @@ from pawl.simulator.cluster import SimCluster
 from support.sim.group_runs import changes, complete
 from support.sim.groups import assert_settled, stacked_group
 from support.sim.harness import build_plan, run_plan, virtual
-from support.sim.step_context import Edit, edit, edited, lose_members, outcome, show, step_context
+from support.sim.step_context import (
+    Edit,
+    edit,
+    edited,
+    lose_members,
+    outcome,
+    show,
+    step_context,
+    use,
+)
 
 GROUP, FIRST_NEW = "control-plane", "control-plane-new-1"
 PATCH, UPGRADE = Target(kubernetes="1.33.9"), Target(kubernetes="1.33.9", etcd="3.6.14")
@@ -219,6 +228,29 @@ async def test_working_member_is_removed_only_while_all_others_are_healthy(
         *services, last = deletion_checks.member_conditions(ctx, action, control, planned)
         assert len(services) == len(deletion_checks.machine_conditions(ctx, action, control)) - 1
         assert outcome(await last()) == expected
+
+
+@pytest.mark.parametrize(
+    ("backend", "is_discarded", "expected"),
+    [
+        ({"check": "down"}, True, "holds"),
+        ({"check": "down"}, False, "retry"),
+        ({"check": "up"}, True, "retry"),
+        (None, True, "retry"),
+    ],
+)
+@virtual
+async def test_only_an_idle_surplus_machine_is_deleted_while_another_server_is_down(
+    backend: dict[str, str] | None, is_discarded: bool, expected: str
+) -> None:
+    other_down = edit(edits.api_server, "cp-3", ready=False)
+    own = edit(edits.balancer, "cp-1", **backend) if backend else edit(replace, balancer=())
+    async with replacing(other_down, own, discarding=is_discarded) as (ctx, control):
+        action: Any = ctx.step.action
+        *_, keeps_api, _ = deletion_checks.machine_conditions(ctx, action, control)
+        if backend is None:
+            use(ctx, balancer=None)
+        assert outcome(await keeps_api()) == expected
 
 
 def removed(state: ClusterState) -> ClusterState:

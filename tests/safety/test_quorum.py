@@ -284,6 +284,15 @@ async def test_stop_is_prepared_again_if_a_peer_fails_during_the_transfer() -> N
         assert world.etcd.leader == "etcd-2"
 
 
+@virtual
+async def test_member_that_keeps_claiming_to_lead_ends_the_wait() -> None:
+    async with step_context(SimCluster(elections=None)) as ctx:
+        use(ctx, etcd=links(ctx.state))
+        show(ctx, edited(ctx.state, edit(edits.leader, "etcd-1"), member("etcd-2", leader=True)))
+        with pytest.raises(WaitTimeout, match="etcd-2 leads"):
+            await etcd_health.prepare_stop(ctx, "etcd-2", (), 5)
+
+
 @pytest.mark.parametrize(
     ("changes", "error", "reason"),
     [

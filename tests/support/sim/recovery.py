@@ -13,7 +13,7 @@ ROLL_BACK = f"rollback --to {OLD} --yes"
 MAX_COMMANDS = 8
 _RESULT = re.compile(r"^(?:pawl:|Versions after|.{0,12}\b(?:failed|paused):)", re.MULTILINE)
 _COMMAND = re.compile(
-    r"`pawl ([^`]+)`|^(?: +|continue with: )pawl (?!reverted )(.+)$", re.MULTILINE
+    r"`pawl ([^`]+)`|^(?: +|continue with: )pawl (?!reverted |did not |has )(.+)$", re.MULTILINE
 )
 
 

@@ -111,9 +111,10 @@ async def prepare_stop(ctx: Context, host: str, prefer: tuple[str, ...], seconds
     """Wait until an etcd member can be stopped safely, and move leadership away from it.
 
     Raises:
-        WaitTimeout: The other members or their links did not recover within `seconds`.
+        WaitTimeout: The other members or their links did not recover within `seconds`, or the
+            member has kept reporting that it leads for that long.
     """
-    limit = MAX_LAG_ENTRIES
+    limit, deadline = MAX_LAG_ENTRIES, 0.0
     while True:
         await ctx.wait_for(partial(peer_blocker, ctx, host), seconds)
         await ctx.wait_until_stable(
@@ -123,8 +124,12 @@ async def prepare_stop(ctx: Context, host: str, prefer: tuple[str, ...], seconds
             parts=ETCD,
         )
         await leave_leadership(ctx, host, prefer)
-        if not stop_blocker(host, limit, await ctx.observe(host, parts=ETCD)):
+        if not (reason := stop_blocker(host, limit, await ctx.observe(host, parts=ETCD))):
             return
+        deadline = deadline or ctx.now() + seconds
+        if ctx.now() > deadline:
+            raise WaitTimeout(f"{reason} This did not change for {seconds:.0f} s.")
+        ctx.waiting(reason)
 
 
 async def leave_leadership(ctx: Context, host: str, prefer: tuple[str, ...] = ()) -> None:

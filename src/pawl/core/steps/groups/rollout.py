@@ -15,6 +15,7 @@ from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.plural import abbreviate, counted
+from pawl.core.steps.control_plane_checks import serving_blocker
 from pawl.core.steps.daemonsets import keeps_daemonsets, wait_for_daemonsets
 from pawl.core.steps.executors import performs
 from pawl.core.steps.groups import etcd_disk, retirement, successor, template
@@ -68,6 +69,10 @@ async def replace_machine(action: ReplaceMachine, ctx: Context) -> str:
     record = control.unfinished
     if record and record.surge and not record.successor and not await control.has_surplus():
         await control.end()  # The surge was rejected or undone.
+    if await _must_keep(ctx, action, control):
+        if control.unfinished:
+            await MachineReplacement(ctx, action, control).revert()
+        return f"machine {action.host} has recovered, and the API needs it, so it was kept."
     is_retry = ctx.milestone(FAILED) and (action.canary or not action.surge)
     if is_retry or template.withdrawal(ctx, action):
         await template.publish(ctx, template.publication(ctx, action))
@@ -81,6 +86,19 @@ async def replace_machine(action: ReplaceMachine, ctx: Context) -> str:
         return f"machine {action.host} was already replaced."
     note = await MachineReplacement(ctx, action, control).run()
     return note + await _add_on_changes(ctx, action)
+
+
+async def _must_keep(ctx: Context, action: ReplaceMachine, control: GroupControl) -> bool:
+    """Return whether the machine of a repair works again while another API server is down. The gate
+    would refuse its deletion until that server's repair, which is a later step."""
+    record = control.unfinished
+    if not (ctx.plan.is_repair and action.role == "control-plane"):
+        return False
+    if record and (record.surge or record.retiring):
+        return False
+    state = await observe_cluster(ctx)
+    has_recovered = not successor.unhealthy_reason(action.role, action.host, state)
+    return has_recovered and serving_blocker(action.host, state) is not None
 
 
 async def _begin(ctx: Context, action: ReplaceMachine, control: GroupControl) -> None:

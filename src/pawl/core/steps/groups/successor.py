@@ -15,6 +15,7 @@ from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.facts.groups import GroupRole, Machine, Replacement
+from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.text import single_line
 from pawl.core.model.version import release_prefix
@@ -76,7 +77,9 @@ def _member_blocker(host: str, state: ClusterState) -> str | None:
         return None
     member = state.member(host)
     if member is None:
-        return f"machine {host} has no etcd member."
+        down = abbreviate([m.host or m.member_id for m in state.members if not m.healthy])
+        cause = f", and cannot add one while member {down} is unhealthy" if down else ""
+        return f"machine {host} has no etcd member{cause}."
     if member.learner:
         return f"etcd member {host} is still a learner."
     return health.unready_reason(host, "etcd", "", state)
