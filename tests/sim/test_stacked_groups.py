@@ -287,6 +287,7 @@ KILLS = [
         "surge/after/surge/2/rollback",
         "no-surge/after/remove-member/3/no-journal",
         "failed-join/after/remove-member/1/resume",
+        "failed-join/after/surge/1/no-journal",
     ),
 )
 @virtual

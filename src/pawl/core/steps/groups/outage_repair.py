@@ -184,9 +184,5 @@ async def _send_traffic(ctx: Context, new: Machine) -> None:
 
 async def _remove_leftovers(ctx: Context, action: RepairMachine, control: GroupControl) -> None:
     """Delete the old machine's Node and backend, whose names were unknown without the API."""
-    state = await observe_cluster(ctx)
-    name = ""
-    for node in state.nodes:
-        if action.machine in (node.instance_id, node.name) and not node.host:
-            name = node.name
+    name = retirement.abandoned_node(await observe_cluster(ctx), action.machine)
     await retirement.remove_leftovers(ctx, control, name, action.backend)

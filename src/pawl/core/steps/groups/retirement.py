@@ -157,8 +157,16 @@ async def delete(ctx: Context, action: ReplaceMachine, control: GroupControl) ->
     if action.role == "control-plane" and not control.record.machine.keeps_name:
         for name in CONTROLLERS:  # The other instances need not wait for the Lease to expire.
             await release_lease(ctx, name, control.record.node or action.host)
+    node = control.record.node
+    if not node and action.role == "control-plane":  # It may have registered after the gate.
+        node = abandoned_node(await observe_cluster(ctx), control.record.machine.id)
     # A machine that vanished before its deletion has no recorded backend.
-    await remove_leftovers(ctx, control, control.record.node, control.record.backend or action.host)
+    await remove_leftovers(ctx, control, node, control.record.backend or action.host)
+
+
+def abandoned_node(state: ClusterState, machine_id: str) -> str:
+    """Return the name of the Node that a deleted machine has left, or "" if there is none."""
+    return next((n.name for n in state.nodes if machine_id in (n.instance_id, n.name)), "")
 
 
 @asynccontextmanager
