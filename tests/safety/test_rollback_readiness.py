@@ -172,6 +172,17 @@ async def test_immediate_rollback_rehearses_just_before_the_api_servers() -> Non
 
 
 @virtual
+async def test_immediate_rollback_promises_no_rehearsal_without_access_to_etcd() -> None:
+    cluster = SimCluster(kubernetes=NEW, workers=1, workloads=False)
+    cluster.config = replace(cluster.config, etcd=None)
+    session: Any = cluster.session()
+    session.sandbox_blocker = lambda: None
+    plan = (await find_rollback(session, RollbackRequest(kubernetes=OLD), is_preview=False)).plan
+    assert plan is not None
+    assert render.rollback_readiness(plan) == "0 findings, but some checks did not run"
+
+
+@virtual
 async def test_repair_is_not_refused_for_the_crashed_server_or_for_kube_proxy() -> None:
     drill = Drill(kubernetes=NEW, workers=1, workloads=False)
     drill.crash("kube-apiserver", "cp-1")

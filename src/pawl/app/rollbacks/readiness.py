@@ -99,7 +99,9 @@ async def with_readiness(
     found += [*from_api, _unchecked_objects(plan, api_problem)] if api_problem else from_api
     accepted = load_waivers(config.findings.waivers, skip_invalid=True).by_code
     rehearsal, reason = RollbackRehearsal(cluster, plan, state, readings, objects), ""
-    may_wait = not (is_preview or rehearsal.earlier_result() or cluster.sandbox_blocker())
+    may_wait = config.etcd is not None and not (
+        is_preview or rehearsal.earlier_result() or cluster.sandbox_blocker()
+    )
     if plan.is_repair:
         reason = "a repair does not wait for it"
         # The approval of the repair accepts what is unknown, but not what is known to be harmful.
