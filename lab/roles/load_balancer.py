@@ -79,7 +79,8 @@ def render(seed: Seed, files: Files) -> None:
             seed.lab.network.address("control-plane", n) for n in range(MAX_CONTROL_PLANES)
         )
         lines = [f"{server_line(str(a), str(a), seed.lab.api_port)} weight 0" for a in addresses]
-    text = f"{_GLOBAL}{ALONE if len(lines) == 1 else FALL}\n" + "\n".join(lines) + "\n"
+    is_alone = len(lines) == 1 or seed.lab.cloudformation  # The stack has one API server.
+    text = f"{_GLOBAL}{ALONE if is_alone else FALL}\n" + "\n".join(lines) + "\n"
     for name, port in NODE_PORTS.items():
         text += f"\nfrontend {name}\n    mode http\n    bind :{port}\n    timeout client 60s\n"
         text += f"    timeout http-keep-alive 60s\n    default_backend {name}\n"

@@ -21,6 +21,7 @@ from deploy.aws.trial.stack import WORKERS, Stack
 from deploy.aws.trial.upgrade import Upgrade
 from lab.artifacts import LAB_ARTIFACTS
 from lab.immutable.account import REGION
+from support.lab import journal_checks
 from support.lab.fault_injection import Cluster, Writer, eventually
 from support.lab.health import wait_until_healthy
 from support.lab.immutable import ImmutableCluster
@@ -48,6 +49,7 @@ def test_trial_upgrades_and_rolls_back_a_stack_without_a_lost_write(
     credentials.create(tmp_path)
     for name in ("ca.crt", "admin.crt", "admin.key"):  # The machines use the lab's CA.
         shutil.copy(lab.dir.pki / name, tmp_path)
+    journal_checks.CONFIGS.add(tmp_path / "pawl.yaml")
     stack = Stack(boto3.Session(region_name=REGION), poll_seconds=0.5)
 
     def upgrade(results: Results) -> None:
