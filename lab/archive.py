@@ -105,8 +105,10 @@ def runtime_files(binary: Path) -> list[Path]:
         header = file.read(4096)
     if not header.startswith(b"\x7fELF"):
         return found
+    # An image has no ld.so.cache, so its libraries must come from the loader's default directory.
     # ldd fails for a static binary, which needs no other file.
-    for line in run(["ldd", str(binary)], check=False).splitlines():
+    search_path = f"LD_LIBRARY_PATH=/lib/{os.uname().machine}-linux-gnu"
+    for line in run(["env", search_path, "ldd", str(binary)], check=False).splitlines():
         words = line.split()
         path = words[2] if "=>" in words else words[0]
         if path.startswith("/"):

@@ -24,3 +24,13 @@ def test_scheduler_starts_in_its_image(tmp_path: Path) -> None:
         shutil.copy(file, copy)
     command = ["chroot", str(tmp_path), "/kube-scheduler", "--version"]
     assert OLD in subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="chroot needs root")
+def test_redis_starts_without_the_hosts_library_configuration(tmp_path: Path) -> None:
+    for file in runtime_files(Path("/usr/bin/redis-server")):
+        copy = tmp_path / file.relative_to("/")
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(file, copy)
+    command = ["chroot", str(tmp_path), "/usr/bin/redis-server", "--version"]
+    assert "Redis" in subprocess.run(command, capture_output=True, text=True, check=True).stdout
