@@ -167,18 +167,27 @@ class Lab:
             self.build_images(lab)
             network.ensure_bridge(lab.name, lab.network)
             machines = self._ensure_machines(lab)
-            is_immutable = lab.layout == "immutable"
-            if is_immutable:  # the cloud process boots the other machines
+            if lab.layout == "immutable":  # the cloud process boots the other machines
                 own = ("mirror", "load-balancer", *(["etcd"] if lab.kops else []))
                 machines = [m for m in machines if m.role in own]
             progress.enter("boot", counted(len(machines), "machine"))
             _in_parallel(lambda m: self._boot(self.machine(m.name)), machines)
             _in_parallel(lambda m: self.machine(m.name).wait_ssh(), machines)
-        if lab.layout == "bare":
-            return lab
         if lab.cloudformation and not account.Account(self.dir).environment_file.exists():
             account.Account(self.dir).create()
-            return lab
+        elif lab.layout != "bare":
+            self._complete(lab, machines, progress)
+        return lab
+
+    def await_stack(self) -> None:
+        """Complete a `cloudformation` lab whose stack exists. Unlike `up`, this shares the lab's
+        lock with the instances that are booting."""
+        with self._explaining_timeouts():
+            self._complete(self.spec, [], Progress(self._log))
+
+    def _complete(self, lab: LabSpec, machines: list[MachineSpec], progress: Progress) -> None:
+        """Wait until the cluster and its workloads are ready."""
+        is_immutable = lab.layout == "immutable"
         with self.dir.locked(exclusive=not is_immutable):
             if is_immutable:
                 machines = self._launch_instances(lab)
@@ -190,7 +199,7 @@ class Lab:
             if lab.layout == "kubeadm" and not (self.dir.path / "raised").exists():
                 node.unpin_etcd(lab, self.pki)
             write(self.dir.path / "raised", "")
-            if is_immutable and not lab.kops:
+            if is_immutable and not (lab.kops or lab.cloudformation):
                 module = account.Account(self.dir).module
                 progress.note(f"lab {lab.name} is up; its Terraform directory is {module}")
             else:
@@ -198,7 +207,6 @@ class Lab:
             if lab.layout == "kubeadm" and lab.targets:
                 options = " ".join(plan_options(lab))
                 progress.note(f"to upgrade it: pawl plan --config {self.dir.config} {options}")
-        return lab
 
     def _launch_instances(self, lab: LabSpec) -> list[MachineSpec]:
         """Apply the Terraform module of a new lab, and return all machines once they run."""

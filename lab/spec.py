@@ -131,8 +131,8 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
     script `create` in it with the lab's address range. Its machines get their role from the tag
     `Name`, and their versions from an Ignition file."""
     cloudformation: bool = False
-    """Whether an immutable lab gets its machines from the stack in deploy/aws/trial. The first `up`
-    then ends with an empty account. After the stack's creation, another `up` completes the lab."""
+    """Whether an immutable lab gets its machines from the stack in deploy/aws/trial. `up` then ends
+    with an empty account. After the stack's creation, `await_stack` completes the lab."""
     api_port: int = 6443
     """The port of an immutable lab's API servers. The load balancer always listens on 6443."""
     kops: bool = False

@@ -53,7 +53,7 @@ def test_trial_upgrades_and_rolls_back_a_stack_without_a_lost_write(
     stack = Stack(boto3.Session(region_name=REGION), poll_seconds=0.5)
 
     def upgrade(results: Results) -> None:
-        lab.up()
+        lab.await_stack()
         wait_until_healthy(lab)
         cluster, settings = Cluster(lab, tmp_path), aws.group_settings()
         with cluster.api_user(), Writer(cluster) as writer, ServiceUser(lab) as services:
