@@ -16,6 +16,7 @@ from pawl.core.model.version import Minor
 from pawl.core.release_data.store import default_release_data
 from pawl.core.rules.default_etcd import DEFAULT, required, version_in
 from pawl.simulator.etcd import Member
+from pawl.simulator.machine import NEVER
 
 if TYPE_CHECKING:
     from pawl.simulator.machine import SimHost
@@ -72,6 +73,8 @@ def _promote(world: World, host: SimHost) -> None:
         return world.later(RETRY_SECONDS, partial(_promote, world, host))
     etcd.members[host.name] = etcd.learners.pop(host.name)
     _start(world, host)
+    if (unit := host.units["etcd"]).ready_at != NEVER:
+        unit.ready_at = world.now  # etcd promotes only a learner that runs and has caught up.
     world.changed("promote-member", host.name)
     return world.trigger("after", "promote-member", host.group)
 

@@ -120,7 +120,9 @@ class _Observer(_Port, SimObserver):
         """Delay the result, so that the data from the other sources is as old as the timeout."""
         modes = [self._evidence.mode_of(part) for part in parts]
         modes += [self._evidence.mode_of("ssh", host) for host in hosts]
-        if "hangs" in modes:
+        affected, existing = self._evidence.hosts, self._evidence.world.hosts
+        is_deleted = affected and existing.keys().isdisjoint(affected)  # pawl no longer polls them.
+        if "hangs" in modes and not (is_deleted and self._evidence.source in ("etcd", "api")):
             await self._process.spend(TIMEOUT_SECONDS)
 
     async def read_node(self, known: Node) -> Node | None:
