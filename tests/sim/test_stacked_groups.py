@@ -13,6 +13,7 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.access import EtcdConfig
 from pawl.core.model.version import Minor
+from pawl.core.planning import overview
 from pawl.core.rules.membership import NO_DOWNGRADE
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.dry_run import simulate_run
@@ -360,6 +361,15 @@ async def test_rollback_keeps_the_new_minor_version_of_etcd_as_the_plan_announce
     await complete(cluster, await planned_rollback(cluster.session(), RUN), "rollback")
 
     assert_runs(cluster, OLD, NEW_ETCD)
+
+
+@pytest.mark.parametrize(("etcd", "is_lost"), [(NEW_ETCD, False), ("3.7.1", True)])
+@virtual
+async def test_plan_states_whether_etcd_rules_out_the_rollback_of_kubernetes(
+    etcd: str, is_lost: bool
+) -> None:
+    plan = build_plan(new_cluster(), Target(kubernetes=NEW, etcd=etcd))
+    assert (f"Kubernetes then cannot return to {OLD}: etcd 3.7" in overview.text(plan)) == is_lost
 
 
 @pytest.mark.parametrize("kubernetes", [PATCH, ""])

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec import UNSET, UnsetType
 
-from pawl.core.model.actions import Soak
+from pawl.core.model.actions import PublishTemplate, Soak
 from pawl.core.model.actions.checkpoints import CheckpointCondition
 from pawl.core.model.actions.groups import MemberChange
 from pawl.core.model.facts import machines
@@ -117,9 +117,21 @@ def approve_last_member(draft: Draft, host: str) -> None:
         draft.soak(f"etcd/{release}/last-member/soak", "etcd", why, phase="control-plane")
     consequence = (
         f"Once the last old member is removed, etcd's cluster version is {release.minor_line}. "
-        f"{membership.NO_DOWNGRADE}"
+        f"{membership.NO_DOWNGRADE}{_lost_rollback(draft, release)}"
     )
     condition = CheckpointCondition(component="etcd", version=str(release), held_back=(host,))
     # The last member still runs the old binary, which can restore its own snapshots.
     prepare_finalization(draft, "control-plane", [release], LAST_MEMBER, prefer=host)
     add_finalization(draft, "control-plane", release, LAST_MEMBER, consequence, condition)
+
+
+def _lost_rollback(draft: Draft, release: Version) -> str:
+    """Return a sentence if this etcd release rules out the rollback of the plan's latest Kubernetes
+    rollout, or ""."""
+    for action in (step.action for step in reversed(draft.steps)):
+        if not isinstance(action, PublishTemplate) or action.role != "control-plane":
+            continue
+        if action.changes_version:
+            why = membership.join_blocker(Version.parse(action.source), release)
+            return f" Kubernetes then cannot return to {action.source}: {why}" if why else ""
+    return ""
