@@ -35,6 +35,7 @@ AS_ORDINARY_USER = """
     if os.geteuid() == 0:
         import sysconfig
         credentials.generate()  # Loads modules that the new user may be unable to read.
+        worker.texts()
         sysconfig.get_path("stdlib")
         os.setgroups([])
         os.setresgid(4242, 4242, 4242)

@@ -96,6 +96,7 @@ async def test_trickling_headers_time_out(tmp_path: Path) -> None:
     pieces = [b"HTTP/1.1 200 OK\r\nx: ", *[b"a"] * PIECES, b"\r\n\r\n"]
     async with slow_server(tmp_path, pieces) as (_, _, url):
         trusted = ssl.create_default_context(cafile=tmp_path / "ca.crt")
+        trusted.verify_flags &= ~ssl.VERIFY_X509_STRICT  # The test's CA has no key identifier.
         async with httpx2.AsyncClient(verify=trusted, trust_env=False) as client:
             with pytest.raises(httpx2.ReadTimeout):
                 async with stream_request(client, "GET", url, SECONDS, setup_seconds=0.0):

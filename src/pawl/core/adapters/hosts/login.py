@@ -176,6 +176,8 @@ class Logins:
         route: Route,
         through: asyncssh.SSHClientConnection | None,
         failure: type[Unreachable] = Unreachable,
+        *,
+        trusts_no_key: bool = False,
     ) -> asyncssh.SSHClientConnection:
         client = _Client(route)
         async with AsyncExitStack() as stack:
@@ -200,7 +202,7 @@ class Logins:
                     proxy_command=proxy,
                     client_factory=lambda: client,
                     client_keys=None,
-                    known_hosts=host_keys(route),
+                    known_hosts=([], [], []) if trusts_no_key else host_keys(route),
                     server_host_key_algs=f"+{HOST_KEYS}",
                     agent_forwarding=False,  # A host could misuse the agent.
                     compression_algs=None,
@@ -214,6 +216,10 @@ class Logins:
                 raise NotTrusted(name, route, client.shown) from error
             except (OSError, ValueError, asyncssh.Error) as error:
                 reason = ssh_cause(error)
+                if "No matching host key" in reason and not trusts_no_key:
+                    # asyncssh offers only the types of the trusted keys. Without any, the host
+                    # presents its key, and the login ends in `NotTrusted` with the fingerprint.
+                    return await self._log_in(name, route, through, failure, trusts_no_key=True)
                 if isinstance(error, asyncssh.PermissionDenied):
                     reason = client.keys.rejection(client.types)
                 elif stderr and (printed := stderr.read(300).decode(errors="replace").strip()):

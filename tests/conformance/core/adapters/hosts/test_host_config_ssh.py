@@ -218,7 +218,7 @@ async def test_yaml_bombs_are_reported_as_unreadable(
     snapshot = await read(connections, tmp_path)
     unread = {u.source.removeprefix(str(tmp_path)): u.why for u in snapshot.use.unread}
     assert "aliases expand to more than" in unread["/bomb.yaml"]
-    assert "nested" in unread["/drop/deep.conf"]
+    assert "nesting depth" in unread["/drop/deep.conf"]
     assert snapshot.contents == {}
 
 

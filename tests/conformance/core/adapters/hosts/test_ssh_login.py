@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import aclosing
@@ -54,14 +55,12 @@ async def test_login_through_a_jump_host(server: SshConfig) -> None:
 
 async def test_login_has_its_own_timeout(server: SshConfig) -> None:
     """A host that accepts connections but never responds must not use up a long command timeout."""
-    silent = await asyncio.start_server(lambda *_: None, "127.0.0.1", 0)
-    port = silent.sockets[0].getsockname()[1]
-    connections = Connections(
-        replace(server, port=port), Inventory([H1]), timeouts=TimeoutConfig(ssh=2)
-    )
-    async with silent, asyncio.timeout(30):
-        with pytest.raises(Unreachable, match=r"login timed out after .*timeouts\.ssh"):
-            await connections.run("h1", ["true"], timeout=300)
+    with socket.create_server(("127.0.0.1", 0)) as silent:  # The kernel accepts the connection.
+        ssh = replace(server, port=silent.getsockname()[1])
+        connections = Connections(ssh, Inventory([H1]), timeouts=TimeoutConfig(ssh=2))
+        async with asyncio.timeout(30):
+            with pytest.raises(Unreachable, match=r"login timed out after .*timeouts\.ssh"):
+                await connections.run("h1", ["true"], timeout=300)
 
 
 async def test_jump_host_key_is_verified(server: SshConfig, tmp_path: Path) -> None:
