@@ -192,7 +192,7 @@ async def test_aborted_run_is_not_restarted_by_a_merge_for_another_environment(
     jobs = Jobs(tmp_path)
     await crash_and_abort(jobs)
     jobs.repo.commit("prod: etcd 3.6.14", prod=NEW)  # starts the jobs of all environments
-    with pytest.raises(Refused, match=r"ana aborted run .*: Wrong week\. \(merge"):
+    with pytest.raises(Refused, match=r"ana aborted run .*: Wrong week \(merge"):
         await jobs.run_job()
     assert await jobs.run_job(again=True) == "done"
     assert await jobs.run_job() == ""
@@ -207,7 +207,7 @@ async def test_aborted_run_is_not_restarted_by_a_merge_without_a_version_change(
     await crash_and_abort(jobs)
     (jobs.repo.at / "dev" / ".terraform.lock.hcl").write_text("# newer\n")
     jobs.repo.commit("dev: providers")
-    with pytest.raises(Refused, match=r"ana aborted run .*: Wrong week\. \(merge"):
+    with pytest.raises(Refused, match=r"ana aborted run .*: Wrong week \(merge"):
         await jobs.run_job()
 
 

@@ -260,7 +260,8 @@ async def test_component_is_not_reported_as_left_stopped(
 
 async def test_connected_peers_lists_remote_clients_of_a_port(hosts: SshHosts) -> None:
     """Connections from the host itself and from pawl are ignored because they never close."""
-    listener = await asyncio.start_server(lambda r, w: None, "127.0.0.1", 0)
+    accepted = []  # Python closes a connection whose writer is unreferenced.
+    listener = await asyncio.start_server(lambda _, w: accepted.append(w), "127.0.0.1", 0)
     port = listener.sockets[0].getsockname()[1]
     assert await hosts.connected_peers("h1", port) == frozenset()
     created = [
