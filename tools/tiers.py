@@ -200,6 +200,7 @@ SHARDS = {
         "nodeup and etcd-manager",
         suites=(Suite("kops-command", ("tests/slow/test_kops_command.py",)),),
         exclusive_labs=_labs("kops_cluster"),
+        covers=("kOps",),
         artifacts="cluster",
         newest=False,
     ),

@@ -98,10 +98,13 @@ class Instances:
     def _versions(self, instance: Any) -> dict[str, str]:
         return read_versions(self._s3, _user_data(instance))
 
+    def _node_name(self, instance: Any) -> str:
+        return str(instance.private_dns_name.partition(".")[0])
+
     def _run_node(self, instance: Any, role: LabRole, slot: int) -> None:
         if not (versions := self._versions(instance)):
             return
-        name = instance.private_dns_name.partition(".")[0]
+        name = self._node_name(instance)
         flags = [f"--provider-id=aws:///{instance.placement.zone}/{instance.id}"]
         if self._spec.cloud_controller:
             flags.append("--cloud-provider=external")

@@ -26,6 +26,9 @@ class KopsInstances(Instances):
     def _role(self, instance: Any) -> Any:
         return _ROLES[kops.boot_settings(str(instance.user_data))["InstanceGroupRole"]]
 
+    def _node_name(self, instance: Any) -> str:
+        return str(instance.id)  # as in kOps
+
     def _versions(self, instance: Any) -> dict[str, str]:
         version = kops.boot_version(self._s3, str(instance.user_data))
         return {"kubernetes": version} if version else {}

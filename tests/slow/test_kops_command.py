@@ -65,7 +65,7 @@ class Account:
 
     def publisher(self, group: GroupConfig) -> KopsPublisher:
         kops = Kops(KOPS, self.kops.directory / "work", self.environment, group.timeout)
-        return KopsPublisher(group, KOPS, GROUPS, kops)
+        return KopsPublisher(group, KOPS, GROUPS, kops, BotoClient(REGION, self.url))
 
     async def problems(self, source: str, target: str, *groups: GroupConfig) -> list[GroupProblem]:
         actions = [

@@ -52,13 +52,22 @@ class FakeKops(DetachedRunner):
         self.groups = {name: {"role": role} for name, role in ROLES.items()}
         self.templates = dict.fromkeys(ROLES, version)
         self.pending, self.unsupported = "", ""
+        self.launch_settings: dict[str, dict[str, Any]] = {}
         self.updates: list[dict[str, str]] = []
 
     def publisher(
         self, group: GroupConfig, groups: Sequence[GroupConfig] = GROUPS
     ) -> KopsPublisher:
         kops = Kops(KOPS, self.log.parent, {}, 60.0, Processes(self.capture, lambda _: self))
-        return KopsPublisher(group, KOPS, groups, kops)
+        return KopsPublisher(group, KOPS, groups, kops, self.aws)
+
+    async def aws(self, _service: str, _operation: str, /, **arguments: Any) -> dict[str, Any]:
+        groups = [
+            {"AutoScalingGroupName": name, "DesiredCapacity": 1, "MaxSize": 1}
+            | self.launch_settings.get(name, {"LaunchTemplate": _template("$Latest")})
+            for name in arguments["AutoScalingGroupNames"]
+        ]
+        return {"AutoScalingGroups": groups}
 
     async def problems(
         self, groups: Sequence[GroupConfig] = GROUPS, source: str = OLD, target: str = NEW
@@ -105,6 +114,10 @@ class FakeKops(DetachedRunner):
 def _object(kind: str, name: str, spec: Any) -> dict[str, Any]:
     version = "kops.k8s.io/v1alpha2"
     return {"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec}
+
+
+def _template(version: str) -> dict[str, str]:
+    return {"LaunchTemplateId": "lt-1", "Version": version}
 
 
 def _options(argv: Sequence[str]) -> dict[str, str]:
@@ -234,6 +247,22 @@ async def test_karpenter_blocks_the_plan_and_the_autoscaler_is_a_warning(tmp_pat
     kops.spec["clusterAutoscaler"] = {"enabled": True}
     kops.groups["spot"] = {"role": "Node", "manager": "Karpenter"}
     assert [p.kind for p in await kops.problems()] == ["unsafe-publish", "interference"]
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("asg", [A.asg, BATCH.asg, "bastions.shop"])
+@pytest.mark.parametrize("version", ["7", "$Default", "$Latest"])
+@pytest.mark.parametrize("is_mixed", [False, True])
+async def test_every_group_must_follow_its_launch_template(
+    tmp_path: Path, asg: str, version: str, is_mixed: bool
+) -> None:
+    kops, template = FakeKops(tmp_path), _template(version)
+    policy = {"LaunchTemplate": {"LaunchTemplateSpecification": template}}
+    kops.launch_settings[asg] = (
+        {"MixedInstancesPolicy": policy} if is_mixed else {"LaunchTemplate": template}
+    )
+    found = [(p.kind, f"template version ({asg})" in p.message) for p in await kops.problems()]
+    assert found == ([] if version == "$Latest" else [("unchanged-template", True)])
 
 
 @pytest.mark.anyio

@@ -55,7 +55,9 @@ def create_publishers(session: HostSession) -> dict[str, Publisher]:
         elif group.kops:
             work_dir = session.state_dir / "kops" / group.kops.cluster
             kops = Kops(group.kops, work_dir, session.child_environment(), group.timeout)
-            publishers[group.name] = KopsPublisher(group, group.kops, session.config.groups, kops)
+            publishers[group.name] = KopsPublisher(
+                group, group.kops, session.config.groups, kops, session.aws
+            )
     return publishers
 
 

@@ -16,6 +16,8 @@ from pawl.core.model.facts.groups import GroupProblem
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.settings.kops import KopsConfig
 from pawl.core.ports.groups import Gate
+from pawl.infra.aws.api import Aws
+from pawl.infra.aws.groups import describe_all
 from pawl.infra.kops import rules
 from pawl.infra.kops.changes import Change
 from pawl.infra.kops.command import Kops
@@ -33,9 +35,15 @@ class KopsPublisher:
     """Implements `CheckedPublisher` for `group`. `groups` are all groups in pawl.yaml."""
 
     def __init__(
-        self, group: GroupConfig, config: KopsConfig, groups: Sequence[GroupConfig], kops: Kops
+        self,
+        group: GroupConfig,
+        config: KopsConfig,
+        groups: Sequence[GroupConfig],
+        kops: Kops,
+        aws: Aws,
     ) -> None:
         self._group, self._config, self._groups, self._kops = group, config, groups, kops
+        self._aws = aws
 
     async def publish(self, version: str, gate: Gate) -> None:
         kops = self._kops
@@ -65,6 +73,8 @@ class KopsPublisher:
             if not found:
                 found = await self._update_problems(spec, rollouts)
                 found += await self._rollback_problems(spec, rollouts[0][1])
+            live = await describe_all(self._aws, [group.asg for group in spec.groups])
+            found += rules.template_problems(live.values())
         except StepFailed as error:
             return [rules.blocker(f"cannot be previewed: {error}", "Fix that error.")]
         return list(dict.fromkeys((*found, *rules.autoscaler_problems(spec))))

@@ -6,12 +6,13 @@ Each message continues a sentence that begins with any group of the cluster.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from pawl.core.model.facts.groups import GroupProblem
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.settings.kops import KopsConfig
+from pawl.infra.aws.groups import AutoScalingGroup
 from pawl.infra.kops.changes import Change
 from pawl.infra.kops.spec import InstanceGroup, Spec
 
@@ -19,7 +20,7 @@ _PUBLISHED = ("LaunchTemplate", "ManagedFile", "AddonManifest", "BootstrapChanne
 """The kinds of resource that pawl lets kOps change. All but the first are files in its store."""
 _GROUP = "AutoscalingGroup"
 """kOps would reset a group's size limits, which can terminate nodes, and its suspended processes.
-A group always uses the latest version of its launch template, so it needs no update."""
+A group that passes `template_problems` needs no update to use a new launch template version."""
 _ETCD_SPEC = "etcd-cluster-spec-"
 """The prefix of the files from which etcd-manager reads a cluster's version and member count."""
 
@@ -85,6 +86,18 @@ def karpenter_problems(spec: Spec) -> Iterator[GroupProblem]:
             f"is in a kOps cluster with the Karpenter instance group {abbreviate(names)}. kOps "
             "deletes the NodePools that an update does not cover, and with them their nodes.",
             "Convert those instance groups to Auto Scaling groups, or upgrade with kOps.",
+        )
+
+
+def template_problems(groups: Iterable[AutoScalingGroup]) -> Iterator[GroupProblem]:
+    """Yield a problem if a group would keep its launch template version, which kOps does not
+    compare. Its user data has the hash of the old boot files, so nodeup would reject the new."""
+    if names := sorted(g.name for g in groups if any(t.version != "$Latest" for t in g.templates)):
+        yield upgrade_blocker(
+            f"is in a kOps cluster with a fixed launch template version ({abbreviate(names)}). "
+            "After an update, new machines would fail to boot.",
+            "Set the version to `$Latest` in the Auto Scaling group. If Terraform applies this "
+            "cluster, replace the `kops` settings with `publish` commands.",
         )
 
 
