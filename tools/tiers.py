@@ -198,11 +198,16 @@ SHARDS = {
     "kops": Tier(
         "An upgrade from 1.33 to 1.34 and its rollback with the real `kops` command, but without "
         "nodeup and etcd-manager",
-        suites=(Suite("kops-command", ("tests/slow/test_kops_command.py",)),),
         exclusive_labs=_labs("kops_cluster"),
         covers=("kOps",),
         artifacts="cluster",
         newest=False,
+    ),
+    "kops-command": Tier(
+        "The real `kops` command without machines: several worker groups, the cluster autoscaler "
+        "and pending changes",
+        suites=(Suite("kops-command", ("tests/slow/test_kops_command.py",)),),
+        artifacts="",
     ),
     "bastion": Tier(
         "A kubeadm upgrade from 1.29 to 1.30 through a bastion, with a sudo password",

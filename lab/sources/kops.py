@@ -1,4 +1,4 @@
-"""Build and cache the kOps command for the `kops` shard. It is unmodified, but not optimized."""
+"""Build and cache the kOps command for the kOps tests. It is unmodified, but not optimized."""
 
 from __future__ import annotations
 

@@ -102,8 +102,9 @@ def assert_run_replaces_every_machine(
         aws.instances(),
         aws.group_settings(),
     )
+    api_user = cluster.api_user()
 
-    with cluster.api_user(), Writer(cluster) as writer, ServiceUser(aws.lab) as services:
+    with api_user, Writer(cluster) as writer, ServiceUser(aws.lab) as services:
         PawlRun(pawl).assert_completes()
         eventually("no extra instance", lambda: len(aws.instances()) == len(instances))
         wait_until_healthy(aws.lab)
@@ -111,9 +112,12 @@ def assert_run_replaces_every_machine(
     assert writer.acknowledged
     assert writer.lost() == set()
     assert services.failures["web"] == []
-    print(f"etcd acknowledged {len(writer.acknowledged)} writes; requests: {services.requests}")
+    print(f"etcd acknowledged {len(writer.acknowledged)} writes; API requests: {api_user.requests}")
+    print(f"Service requests: {services.requests}; failures: {services.failures}")
     assert aws.nodes().keys() == aws.instances().keys() - instances.keys()
     assert kubelet_versions(aws) == {release}
+    taints = {t["key"] for node in aws.nodes().values() for t in node["spec"].get("taints", ())}
+    assert taints == {"node-role.kubernetes.io/master"}
     assert {server["version"] for server in pawl.complete_status()["api_servers"]} == {release}
     assert aws.group_settings() == settings
     assert f"kubernetesVersion: {release}" in aws.account.kops.run(
