@@ -96,6 +96,7 @@ class KopsCluster:
             "S3_SECRET_ACCESS_KEY": "lab",
             "KOPS_BASE_URL": f"{self._url}/{BUCKET}/{release.VERSION}",
             "KOPS_FEATURE_FLAGS": "ClusterAddons",
+            "GOGC": "400",  # The command is short-lived, and shares the CPUs with the lab.
             "HTTP_PROXY": self._url,  # Go does not use a proxy for loopback addresses.
             "HTTPS_PROXY": self._url,
         }

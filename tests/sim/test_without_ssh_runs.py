@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -157,3 +158,30 @@ async def test_rollback_starts_no_more_plans_than_its_approval_covers() -> None:
     assert sum(group.launches for group in drill.world.groups.values()) == 1
     assert await drill.pawl(first_advice(str(refused.value))) == 0
     assert drill.versions(API) == [OLD] * 3
+
+
+@virtual
+async def test_control_plane_with_one_group_per_machine_is_rolled_back(tmp_path: Path) -> None:
+    """This is the layout of kOps, which has no surge and gives pawl no access to etcd."""
+    cluster, servers = SimCluster(workers=1, workloads=False), ("cp-1", "cp-2", "cp-3")
+    for host in servers:
+        cluster.add_group("control-plane", f"group-{host}", (host,), surge=False)
+    cluster.add_group("worker")
+    moved = replace(SKEW_WAIVER, code="PAWL-G017", subject="group group-cp-*")
+    file = tmp_path / "waivers.yaml"
+    file.write_bytes(msgspec.yaml.encode({"waivers": [SKEW_WAIVER, moved]}))
+    findings = replace(cluster.config.findings, waivers=str(file))
+    cluster.config = replace(cluster.config, hosts=(), ssh=None, etcd=None, findings=findings)
+    session, before = cluster.session(), versions(cluster)
+    session.observer, session.etcd = WithoutEtcd(session.observer), None
+    session.waivers = load_waivers(findings.waivers).by_code
+
+    assert (await run(session, await plan(session, Goal(kubernetes="1.37.0")))).done
+    assert versions(cluster)["kubelet"] == versions(cluster)[API] == {"1.37.0"}
+    rollback = (await find_rollback(session, RollbackRequest(kubernetes="1.36"))).plan
+    assert rollback is not None
+    result = await run_rollback(session, "", rollback, by="ana", probe=False)
+
+    assert result.done, result.ended.why
+    assert versions(cluster) == before
+    assert_settled(cluster, size=1)
