@@ -37,7 +37,7 @@ GAPS = {
     "`--emulate` has run only with 1.34 emulating 1.33, and 1.33 emulating 1.32.",
     "Installers": "The Kubespray test (2.31) omits Calico, IPVS, NodeLocal DNSCache, dedicated "
     "etcd hosts, a later `upgrade-cluster.yml` and `etcd_binary_checksum`. Systemd units with etcd "
-    "on plain HTTP are untested.",
+    "on plain HTTP are untested. The kOps test has no nodeup, etcd-manager or kOps add-ons.",
     "Hosts": "No physical machine or enforcing SELinux has been tested. RPM support has run only "
     "with test packages, `needs-restarting` with a stub, and the watchdog on kubeadm nodes.",
     "Runtimes": "containerd was upgraded only from 1.6 to 2.1.9, with the lab's own builds. Docker "
