@@ -200,6 +200,12 @@ async def content_of(aws: Aws, template: Template) -> str:
     data = versions[0]["LaunchTemplateData"] if versions else {}
     if not data or data.get("ImageId", "").startswith("resolve:"):  # the image can differ
         return f"{template.id}:{template.version}"
+    # kOps writes the tags in a random order.
+    tags = {
+        each.get("ResourceType", ""): {tag["Key"]: tag.get("Value") for tag in each.get("Tags", ())}
+        for each in data.get("TagSpecifications", ())
+    }
+    data = {**data, "TagSpecifications": tags}
     return hashlib.sha256(json.dumps(data, sort_keys=True, default=str).encode()).hexdigest()
 
 
