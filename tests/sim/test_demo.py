@@ -118,7 +118,7 @@ def test_prepare_changes_no_version_and_starts_no_run(sandbox: Path) -> None:
     pawl(sandbox, "approve", digest)
     assert f"To upgrade, run `pawl run {digest[:12]}`." in pawl(sandbox, "run", "--prepare")
     assert versions(sandbox) == ({OLD}, {OLD})
-    assert "nobody has started it" in pawl(sandbox, "runs")
+    assert "no operator has started it" in pawl(sandbox, "runs")
 
 
 def test_crash_scenario_resumes_the_killed_run(tmp_path: Path) -> None:

@@ -134,7 +134,7 @@ def test_plan_can_be_approved_without_javascript(web_ui: WebUi) -> None:
             browser.click(".approval .button")
             browser.type("#approval [name=reason]", "CHG-4711")
             browser.click("#approval button")
-            browser.until("nobody has started it")
+            browser.until("no operator has started it")
         finally:
             browser.close()
     assert read_run_state(pays.journal, "").approved(pays.plan.digest, "plan")

@@ -32,7 +32,7 @@ MAX_COMPARED_RUNS = 12
 NOTIFY_DELAY = 60.0
 """Seconds for which a cluster's status must persist before `pawl serve` sends a notification."""
 START_NOTIFY_DELAY = 900.0
-"""The same for an approved plan that nobody has started. A job may be about to pick it up."""
+"""The same for an approved plan that has not started. A job may be about to pick it up."""
 MAX_NOTIFY_AGE = 86_400.0
 """No notification is sent for a run that finished more than this many seconds ago."""
 

@@ -304,7 +304,7 @@ def _without_execution(
     elif not view.run:
         kind = "approved"
         what = "rollback" if plan and plan.is_rollback else "plan"
-        why = f"The {what} is approved, but nobody has started it."
+        why = f"The {what} is approved, but no operator has started it."
         why += " It will not start by itself when its window opens." if held else ""
     elif view.outcome == "interrupted":
         why = view.outcome_why
@@ -359,7 +359,7 @@ def _successor_concern(facts: ClusterFacts) -> str:
     digest = facts.successor[:12]
     if facts.view.run:
         return (
-            f"Rollback {digest} is approved, but nobody has started it. "
+            f"Rollback {digest} is approved, but no operator has started it. "
             f"To end this run with it: `pawl run {digest}`"
         )
     return (

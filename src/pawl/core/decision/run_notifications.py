@@ -64,7 +64,7 @@ def alert_for(status: ClusterStatus, view: RunState) -> RunAlert | None:
             key=f"{plan} {name}", status=f"waits for the approval {name}", command=command
         )
     if status.kind == "approved":
-        what = f"has an approved {'rollback' if status.is_rollback else 'plan'} that nobody started"
+        what = f"has an approved {'rollback' if status.is_rollback else 'plan'} that has not begun"
         return RunAlert(key=f"{plan} approved", status=what, command=command)
     if status.kind == "aborted" and status.needs_attention:
         what = "needs attention after an abort"
