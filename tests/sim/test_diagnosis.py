@@ -119,6 +119,23 @@ async def test_every_command_begins_with_the_cause_in_15_lines(
         assert not any(text in output for text in ("waive", "etcd too", "--restore", "P004"))
 
 
+@pytest.mark.parametrize(
+    ("directory", "option"), [("/etc/kubernetes/pki", ""), ("/srv/pki", " --cert-dir=/srv/pki")]
+)
+@virtual
+async def test_renewal_advice_finds_the_directory_without_the_api(directory, option) -> None:
+    d = Drill(kubernetes=NEW, workers=1)
+    for name in CONTROL_PLANE:
+        d.world.hosts[name].certificates = {
+            f"{directory}/apiserver-{peer}-client.crt": d.world.now - 3600
+            for peer in ("etcd", "kubelet")
+        }
+    d.crash(API, *CONTROL_PLANE)
+    await d.wait(100)
+    await d.pawl("status")
+    assert f"sudo kubeadm certs renew all{option} && " in d.out
+
+
 @virtual
 async def test_status_shows_the_restarts_of_flapping_servers_that_are_ready() -> None:
     d = Drill(kubernetes=NEW, workers=1)

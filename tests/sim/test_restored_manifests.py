@@ -44,3 +44,5 @@ async def test_run_completes_with_every_component_upgraded(restored, during) -> 
     assert d.serves() == ["1.34"] * 3
     assert {version for c in (API, *CONTROLLERS) for version in d.versions(c)} == {NEW}
     assert violations(d.cluster.state()) == ()
+    await d.pawl("report")
+    assert "repeated step" in d.out

@@ -155,6 +155,7 @@ class PlainLines(Screen):
         self._waits: defaultdict[tuple[str, str], Interval] = defaultdict(Interval)
         self._current_wait: dict[str, str] = {}
         self._last_verdict = self._limit = ""
+        self._is_aborted = False
 
     def progress(self, step: str, why: str) -> None:
         if step == CONCURRENCY_LIMIT:
@@ -168,6 +169,7 @@ class PlainLines(Screen):
 
     def resume_from(self, view: RunState) -> None:
         self._remaining.resume_from(view)
+        self._is_aborted = bool(view.aborted)
 
     def heartbeat(self, now: float, activity: str) -> None:
         if self._idle.is_due(now):
@@ -189,6 +191,8 @@ class PlainLines(Screen):
         self._remaining.event(event)
         title = self._plan.title_of
         match event:
+            case RunStarted() if self._is_aborted:
+                return f"aborting run {event.run}"
             case RunStarted(resumed=True):
                 left = format_duration(self._remaining.seconds(event.at))
                 return f"run {event.run} resumed, about {left} to go"
@@ -266,9 +270,11 @@ class LiveView(Screen):
         self._spinner = Spinner("dots", style="cyan")
         self._console = console
         self._live: Live | None = None
+        self._is_aborted = False
 
     def resume_from(self, view: RunState) -> None:
         self._remaining.resume_from(view)
+        self._is_aborted = bool(view.aborted)
 
     def open(self) -> None:
         self._live = Live(
@@ -296,6 +302,8 @@ class LiveView(Screen):
         self._remaining.event(event)
         self._clock, self._activity = (event.at, time.monotonic()), ""
         match event:
+            case RunStarted() if self._is_aborted:
+                self._print(Text(f"Aborting run {event.run}"))
             case RunStarted():
                 self._print(Text(f"Run {event.run} {'resumed' if event.resumed else 'started'}"))
             case StepStarted():

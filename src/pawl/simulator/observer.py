@@ -167,4 +167,4 @@ def _readable_state(state: ClusterState) -> ClusterState:
     if not state.api_servers or state.has_api:
         return state
     unread = (*state.unread, Unread(source="nodes", why="connection refused"))
-    return replace(state, nodes=(), add_ons=(), unread=unread)
+    return replace(state, nodes=(), add_ons=(), kubeadm=None, unread=unread)

@@ -86,9 +86,11 @@ async def run_and_capture(cluster: SimCluster, plan: Plan, run: str = RUN, kill:
     """Run the plan and return the lines that `pawl run` prints; `kill` is "STEP EFFECT"."""
     out = io.StringIO()
     hook = KillBefore(*kill.split()) if kill else None
-    done = set(read_run_state(cluster.journal, run).done)
+    earlier = read_run_state(cluster.journal, run)
+    screen = PlainLines(plan, set(earlier.done), out)
+    screen.resume_from(earlier)
     try:
-        await run_plan(cluster, plan, hook=hook, run=run, listener=PlainLines(plan, done, out))
+        await run_plan(cluster, plan, hook=hook, run=run, listener=screen)
     except Crash:
         out.write("-- killed --\n")
     return out.getvalue()

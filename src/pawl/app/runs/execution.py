@@ -132,7 +132,7 @@ async def execute_plan(
     async def execute(runner: Runner, group: TaskGroup) -> RunEnded:
         earlier = read_run_state(cluster.journal, run)
         progress.on_start(plan, frozenset(earlier.done))
-        if earlier.steps:
+        if earlier.run:
             progress.on_resume(earlier)
         recorder = packs.OutcomeRecorder(cluster, run)
         for pack_runner in cluster.pack_runners if run_packs and not aborting else ():

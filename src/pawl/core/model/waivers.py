@@ -49,7 +49,11 @@ def format_blockers(blockers: Sequence[Finding]) -> list[str]:
     for (_, remedy), group in causes.items():
         lines = (msgspec.structs.replace(each, remedy="").sentence().rstrip() for each in group)
         messages.append("\n    ".join([*merge_reasons(lines), remedy]))
-    if waivable := [each for each in blockers if each.has(Trait.WAIVABLE)]:
+    waivable = [each for each in blockers if each.has(Trait.WAIVABLE)]
+    if len(waivable) < len(blockers):
+        # The fault that must be fixed may be why a source is unreadable. A waiver would outlast it.
+        waivable = [each for each in waivable if not each.has(Trait.UNREAD)]
+    if waivable:
         codes = ", ".join(dict.fromkeys(each.code for each in waivable))
         messages.append(f"To accept the risks of {codes}:\n    {_waive_command(waivable)}")
     return messages

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.actions import DefragmentEtcd, MaintainNode, RenewCertificates
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE, Maintenance
-from pawl.core.model.facts import edits, markers
+from pawl.core.model.facts import certificates, edits, markers
 from pawl.core.model.facts.cluster import Host, Node
 from pawl.core.model.plan import Phase
 from pawl.core.planning import api_server_stops, maintenance
@@ -82,9 +82,11 @@ def _validate(draft: Draft) -> None:
     elif target.renew_certificates and not any(
         renewal.due(host, draft.state, target, draft.config) for host in draft.state.hosts
     ):
+        name = next((server.host for server in draft.state.api_servers), "")
+        check = certificates.kubeadm_command("check-expiration", name, draft.state)
         draft.refuse(
             "No control plane host has a certificate that pawl can renew. Check them with "
-            "`kubeadm certs check-expiration`, or omit --renew-certificates."
+            f"`{check}`, or omit --renew-certificates."
         )
 
 

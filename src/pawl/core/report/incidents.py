@@ -20,6 +20,7 @@ from pawl.core.model.typed_text import is_operator
 Kind = Literal[
     "outage",
     "failed attempt",
+    "repeated step",
     "rollback",
     "failed rollback",
     "lost host",
@@ -58,7 +59,12 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True):
 
 def incidents(plan: Plan, events: Sequence[AnyEvent]) -> list[Incident]:
     """Return the incidents in the journal of one run, oldest first."""
-    collected = [*_step_incidents(events), *_host_incidents(plan, events), *_run_incidents(events)]
+    collected = [
+        *_step_incidents(events),
+        *_repeated_steps(plan, events),
+        *_host_incidents(plan, events),
+        *_run_incidents(events),
+    ]
     return sorted(collected, key=lambda incident: incident.at)
 
 
@@ -126,6 +132,25 @@ def _step_incidents(events: Sequence[AnyEvent]) -> Iterator[Incident]:
                 until=_completion_time(events, index, event.step) if event.error else event.at,
                 subject=f"{event.component} on {event.host}",
                 detail=f"Automatic rollback to {event.version}. {outcome}",
+            )
+
+
+def _repeated_steps(plan: Plan, events: Sequence[AnyEvent]) -> Iterator[Incident]:
+    """Yield an incident for each completed change that the run had to make again, for example
+    because configuration management restored an old manifest."""
+    lasting = {step.id for step in plan.steps if step.action.MUST_PERSIST}
+    completed: set[str] = set()
+    for index, event in enumerate(events):
+        if isinstance(event, journal.StepDone) and event.step in lasting:
+            completed.add(event.step)
+        elif isinstance(event, journal.StepStarted) and event.step in completed:
+            completed.remove(event.step)
+            yield Incident(
+                kind="repeated step",
+                at=event.at,
+                until=_completion_time(events, index, event.step),
+                subject=event.step,
+                detail="The step had completed, but its change was no longer in place.",
             )
 
 

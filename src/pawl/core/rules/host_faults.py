@@ -110,15 +110,12 @@ def expired_certificates(state: ClusterState, host: Host, it: Installed) -> Iter
         has_expired = found.expiry == "fatal" and found.not_after < state.taken_at
         if has_expired and _needs(it, found.component, found.where):
             is_kubeadm_leaf = it.pod and not found.where.endswith("ca.crt")
-            renew = ["sudo", "kubeadm", "certs", "renew", "all"]
-            directory = certificates.directory(host.name, state)
-            if directory != certificates.DEFAULT_DIRECTORY:
-                renew.append(f"--cert-dir={directory}")
+            renew = certificates.kubeadm_command("renew all", host.name, state)
             yield Fault(
                 f"the certificate in {found.where} has expired",
                 "every version needs this certificate",
                 "renew the certificate",
-                shlex.join(renew) if is_kubeadm_leaf else "",
+                renew if is_kubeadm_leaf else "",
                 found.where,
             )
 

@@ -12,7 +12,7 @@ from pawl.core.model import waivers as accept
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import ConfigError, Refused
 from pawl.core.model.facts.host_config import FlagUse, HostUse
-from pawl.core.model.findings import Code, Finding, Severity
+from pawl.core.model.findings import Code, Finding, Severity, finding
 from pawl.core.model.plan import Plan, SkippedCheck, Target, decode, encode
 from pawl.core.model.release_notes import EvaluatedNote, ReleaseNote
 from pawl.core.planning.planner import plan
@@ -45,6 +45,13 @@ EVIDENCE = PlanEvidence(uses=(USE,))
 def make_plan(*waivers: accept.Waiver, known: PlanEvidence = EVIDENCE) -> Plan:
     state = cluster()
     return plan(state, TARGET, config(state), evidence=known, waivers=waivers)
+
+
+def test_no_waiver_is_offered_for_an_unread_source_while_a_fault_must_be_fixed() -> None:
+    unread = finding(Code.SCAN_UNREAD, "scan", "could not be read.", "Fix that error.")
+    fault = finding(Code.API_SERVER_NOT_READY, "cp-1", "is not ready.", "Repair it.")
+    assert "pawl check waive PAWL-S000" in accept.format_blockers([unread])[-1]
+    assert "pawl check waive" not in "".join(accept.format_blockers([fault, unread]))
 
 
 def test_unwaived_blocker_rejects_plan_with_location_and_remedy() -> None:

@@ -8,6 +8,7 @@ etcd, and those whose CA key is not on the host.
 from __future__ import annotations
 
 import posixpath
+import shlex
 
 from msgspec.structs import replace
 
@@ -54,11 +55,24 @@ def renewable(host: Host, state: ClusterState) -> tuple[Certificate, ...]:
 def directory(name: str, state: ClusterState) -> str:
     """Return the `--cert-dir` for `kubeadm certs renew` on a host. That command ignores the
     cluster's `certificatesDir`, which counts here only if the host uses a certificate in it."""
-    host, configured = state.host(name), state.kubeadm.certificates if state.kubeadm else ""
+    host = state.host(name)
     for each in host.certificates if host else ():
-        if (parent := posixpath.dirname(each.where)) and parent == configured.rstrip("/"):
+        parent, file = posixpath.split(each.where)
+        if state.kubeadm is None:
+            # An expired certificate makes kubeadm-config unreadable. Operators replace the
+            # serving certificate with their own, but rarely this one.
+            if file == "apiserver-kubelet-client.crt":
+                return parent
+        elif parent and parent == state.kubeadm.certificates.rstrip("/"):
             return parent
     return DEFAULT_DIRECTORY
+
+
+def kubeadm_command(subcommand: str, name: str, state: ClusterState) -> str:
+    """Return the `kubeadm certs` command that an operator runs on a host."""
+    found = directory(name, state)
+    option = "" if found == DEFAULT_DIRECTORY else f" --cert-dir={shlex.quote(found)}"
+    return f"sudo kubeadm certs {subcommand}{option}"
 
 
 def next_expiry(state: ClusterState) -> str:
