@@ -303,15 +303,18 @@ def write_gaps(
     starts no earlier, so that a low write rate is not mistaken for a stall.
     """
     writes = sorted(itertools.zip_longest(acks, sent, fillvalue=-math.inf))
-    candidates = (
-        (max(a, since), b)
-        for (a, _), (b, since) in itertools.pairwise(writes)
-        if not any(h.start < b and a < h.end for h in holes)
-    )
-    return tuple(
-        Interval(*gap)
-        for gap in heapq.nlargest(MAX_WRITE_GAPS, candidates, key=lambda g: g[1] - g[0])
-    )
+
+    def candidates() -> Iterator[tuple[float, float]]:
+        # A write that is acknowledged after a gap was also waiting during it. When an outage ends,
+        # several writes complete at once, in any order.
+        since = math.inf
+        for (end, waiting), (start, _) in itertools.pairwise(reversed(writes)):
+            since = min(since, waiting)
+            if not any(h.start < end and start < h.end for h in holes):
+                yield max(start, since), end
+
+    longest = heapq.nlargest(MAX_WRITE_GAPS, candidates(), key=lambda g: (g[1] - g[0], -g[0]))
+    return tuple(Interval(*gap) for gap in longest)
 
 
 def down_intervals(

@@ -10,7 +10,6 @@ from __future__ import annotations
 import itertools
 import math
 from array import array
-from bisect import bisect_right
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
@@ -169,20 +168,24 @@ class _ProberRecords:
 
 
 class _WriteTimes:
-    """Collects the `acks` and `sent` arguments of `write_gaps` from writes in completion order."""
+    """Collects the `acks` and `sent` arguments of `write_gaps` from the prober's writes."""
 
     def __init__(self) -> None:
         self.acks, self.sent = array("d"), array("d")
         self._waiting_since = math.inf
 
     def add(self, write: EtcdWrite) -> None:
-        for overtaking in range(bisect_right(self.sent, write.at), len(self.sent)):
-            self.sent[overtaking] = write.at
         self._waiting_since = min(self._waiting_since, write.at)
         if write.ok:
             self.acks.append(write.acked_at)
             self.sent.append(self._waiting_since)
             self._waiting_since = math.inf
+
+    def gaps(self, holes: Sequence[Interval], end: float) -> tuple[Interval, ...]:
+        """Return the longest gaps, including one that had not ended at the Unix time `end`."""
+        if max(self._waiting_since, max(self.acks, default=end)) < end:
+            return write_gaps([*self.acks, end], holes, [*self.sent, self._waiting_since])
+        return write_gaps(self.acks, holes, self.sent)
 
 
 class _RecordAggregator:
@@ -364,7 +367,7 @@ def _etcd(
     suspended = _suspensions(aggregator, lambda w: w.paused or w.near_quota)
     paused = _suspensions(aggregator, lambda w: w.paused)
     ignored = (*holes, *suspended, *aggregator.announced.get("etcd", ()))
-    gaps = write_gaps(aggregator.writes.acks, ignored, aggregator.writes.sent)
+    gaps = aggregator.writes.gaps(ignored, aggregator.end)
     writers = [p for p in probers if p.last_writes]
     read_backs = [_read_back(p, aggregator.all(OrphanedWrites)) for p in writers]
     lost = sum(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import permutations
 from pathlib import Path
 
 import msgspec
@@ -39,6 +40,11 @@ def test_write_gap_across_an_unmeasured_interval_is_ignored() -> None:
         pytest.param([(5, 20, "")], 20, id="low rate"),
         pytest.param([(4, 1000, ""), (2, 3500, "")], 3000, id="a later write completes first"),
         pytest.param([(2, 4000, "timeout"), (7, 20, "")], 5020, id="failed write"),
+        pytest.param([(2, 4000, "timeout")], 7000, id="an outage that has not ended"),
+        *(
+            pytest.param([(2, 4000, "timeout"), *order], 5500, id=f"end of an outage {n}")
+            for n, order in enumerate(permutations([(6, 1502, ""), (7, 500, ""), (7, 501, "")]))
+        ),
     ],
 )
 def test_write_gap_starts_when_a_write_is_waiting(
