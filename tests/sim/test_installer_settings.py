@@ -9,7 +9,8 @@ from pawl.app.planning.plan import plan
 from pawl.core.model.actions import SetEtcdTag
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import Refused
-from pawl.core.model.facts.cluster import KubeadmState
+from pawl.core.model.facts import certificates
+from pawl.core.model.facts.cluster import Certificate, ClusterState, Host, KubeadmState
 from pawl.core.model.plan import Target
 from pawl.core.model.version import Version
 from pawl.core.planning import render
@@ -90,6 +91,32 @@ async def test_certificates_are_renewed_in_their_own_directory(configured: str, 
     ended = await run_plan(sim, build_plan(sim, Target(renew_certificates=True)))
     assert ended.outcome == "done", ended.why
     assert sim.world.hosts["cp-1"].certificates[path] > sim.world.now + 86_400.0 * 360
+
+
+@pytest.mark.parametrize(
+    "settings", [KubeadmState(certificates="/srv/pki"), None], ids=["configured", "unreadable"]
+)
+def test_renewable_certificates_are_found_in_their_own_directory(settings) -> None:
+    path = "/srv/pki/apiserver-kubelet-client.crt"
+    host = Host(
+        name="cp-1",
+        address="10.0.0.1",
+        certificates=(Certificate(where=path, subject="c", not_after=1.0),),
+    )
+    state = ClusterState(cluster="c", taken_at=0.0, hosts=(host,), kubeadm=settings)
+    assert certificates.renewable(host, state) == host.certificates
+
+
+@virtual
+async def test_advice_to_check_the_certificates_names_their_directory() -> None:
+    sim = cluster("1.36.0", "3.6.8")
+    sim.world.kubeadm_settings = KubeadmState(certificates="/srv/pki")
+    for name in ("cp-1", "cp-2", "cp-3"):
+        sim.world.hosts[name].certificates = {
+            "/srv/pki/company.crt": sim.world.now + 86_400.0 * 500
+        }
+    with pytest.raises(Refused, match="`sudo kubeadm certs check-expiration --cert-dir=/srv/pki`"):
+        await plan(sim.session(), Goal(renew_certificates=True))
 
 
 @virtual

@@ -14,8 +14,9 @@ from pawl.cli.command_list import SUBCOMMANDS
 from pawl.cli.commands.plan import format_plan, print_plan
 from pawl.cli.main import main
 from pawl.core.model.actions import StageBinaries
-from pawl.core.model.events import StepDone, StepFailed, StepStarted
+from pawl.core.model.events import RunStarted, StepDone, StepFailed, StepStarted
 from pawl.core.model.plan import SkippedCheck, Target
+from pawl.core.model.run_state import RunState
 from pawl.core.model.text import markdown
 from pawl.core.model.version import Version
 from pawl.core.planning import overview
@@ -111,6 +112,15 @@ def test_live_view_leaves_a_line_for_each_ended_step_except_staging() -> None:
         "  The disk is full.",
         "✓ Final verification  7 s",
     ]
+
+
+@pytest.mark.parametrize(("aborted", "line"), [("", "Run r resumed"), ("late", "Aborting run r")])
+def test_live_view_distinguishes_an_abort_from_a_resumed_run(aborted, line) -> None:
+    out = io.StringIO()
+    view = LiveView(PLAN, set(), Console(file=out, width=80))
+    view.resume_from(RunState(aborted=aborted))
+    view.event(RunStarted(at=5.0, run="r", plan=PLAN.digest, operator="ops", resumed=True))
+    assert out.getvalue().strip() == line
 
 
 def test_plan_fits_one_screen_and_details_adds_steps_and_checksums() -> None:

@@ -171,7 +171,7 @@ class _WriteTimes:
     """Collects the `acks` and `sent` arguments of `write_gaps` from the prober's writes."""
 
     def __init__(self) -> None:
-        self.acks, self.sent = array("d"), array("d")
+        self.acks, self.sent, self._failed = array("d"), array("d"), array("d")
         self._waiting_since = math.inf
 
     def add(self, write: EtcdWrite) -> None:
@@ -180,12 +180,23 @@ class _WriteTimes:
             self.acks.append(write.acked_at)
             self.sent.append(self._waiting_since)
             self._waiting_since = math.inf
+        else:
+            self._failed.append(write.at)
 
     def gaps(self, holes: Sequence[Interval], end: float) -> tuple[Interval, ...]:
-        """Return the longest gaps, including one that had not ended at the Unix time `end`."""
-        if max(self._waiting_since, max(self.acks, default=end)) < end:
-            return write_gaps([*self.acks, end], holes, [*self.sent, self._waiting_since])
-        return write_gaps(self.acks, holes, self.sent)
+        """Return the longest gaps, including an outage that began before the measurement, and one
+        that had not ended at the Unix time `end`."""
+        acks, sent = self.acks[:], self.sent[:]
+        # A slow first write is no outage, because it also opens the connection. A failed one is.
+        failed = (at for at in self._failed if not any(hole.contains(at) for hole in holes))
+        first_failure = min(failed, default=end)
+        if first_failure < min(acks, default=end):
+            acks.append(first_failure)
+            sent.append(first_failure)
+        if max(self._waiting_since, max(acks, default=end)) < end:
+            acks.append(end)
+            sent.append(self._waiting_since)
+        return write_gaps(acks, holes, sent)
 
 
 class _RecordAggregator:

@@ -16,6 +16,16 @@ from pawl.core.report.probe_stats import ProbeAggregator
 from pawl.core.verify.prober.process import ProberProcess
 
 
+def worst_gap_ms(writes, ticks) -> float | None:
+    """Measure nine seconds of writes, each given as (time, milliseconds, error)."""
+    records: list[ev.AnyRecord] = [
+        ev.EtcdWrite(at=at, writer=0, version=1, ms=ms, revision=1, endpoint="e", error=error)
+        for at, ms, error in writes
+    ]
+    records += (ev.Tick(at=at, control_ms=1, loop_ms=1, cpu=0) for at in ticks)
+    return measure(records, 0, 9).etcd.worst_gap_ms
+
+
 def test_truncated_last_line_is_counted_and_the_rest_is_read() -> None:
     line = msgspec.json.encode(ev.Tick(at=1.0, control_ms=1, loop_ms=1, cpu=0.1))
     record, truncated = ev.parse([line, line[:9]])
@@ -50,15 +60,22 @@ def test_write_gap_across_an_unmeasured_interval_is_ignored() -> None:
 def test_write_gap_starts_when_a_write_is_waiting(
     writes: list[tuple[int, int, str]], gap_ms: int
 ) -> None:
-    records: list[ev.AnyRecord] = [
-        ev.EtcdWrite(at=at, writer=0, version=1, ms=ms, revision=1, endpoint="e", error=error)
-        for at, ms, error in [(1, 20, ""), *writes]
-    ]
-    records += (ev.Tick(at=at, control_ms=1, loop_ms=1, cpu=0) for at in range(9))
-    measured = measure(records, 0, 9)
-    assert measured is not None
-    assert measured.etcd is not None
-    assert measured.etcd.worst_gap_ms == gap_ms
+    assert worst_gap_ms([(1, 20, ""), *writes], range(9)) == gap_ms
+
+
+@pytest.mark.parametrize("first_tick", [0, 4], ids=["prober running", "prober starts late"])
+@pytest.mark.parametrize(
+    ("writes", "gap_ms"),
+    [
+        pytest.param([(5, 1000, "timeout"), (7, 500, "")], 2500, id="ends"),
+        pytest.param([(5, 1000, "timeout"), (7, 1000, "timeout")], 4000, id="does not end"),
+        pytest.param([(5, 3000, ""), (8, 20, "")], 20, id="slow connection"),
+        pytest.param([(5.1, 20, ""), (5, 3000, "timeout"), (5.2, 20, "")], 120, id="one member"),
+    ],
+)
+def test_outage_at_the_start_of_the_measurement_is_a_write_gap(writes, gap_ms, first_tick) -> None:
+    unmeasured = [(3.5, 1000, "timeout")] if first_tick and writes[0][2] else []
+    assert worst_gap_ms([*unmeasured, *writes], range(first_tick, 9)) == gap_ms
 
 
 def test_consecutive_member_outages_are_not_concurrent() -> None:

@@ -47,8 +47,8 @@ def renewable(host: Host, state: ClusterState) -> tuple[Certificate, ...]:
         files |= SIGNED_BY_CLUSTER_CA
     if host.component("etcd").pod:
         files |= SIGNED_BY_ETCD_CA
-    if state.kubeadm and (configured := state.kubeadm.certificates.rstrip("/")):
-        files |= {path.replace(f"{DEFAULT_DIRECTORY}/", f"{configured}/") for path in files}
+    used = directory(host.name, state)
+    files |= {path.replace(f"{DEFAULT_DIRECTORY}/", f"{used}/") for path in files}
     return tuple(c for c in host.certificates if c.where in files and c.subject not in authorities)
 
 
