@@ -3,7 +3,7 @@
 .PHONY: help setup demo demo-gitops test test-cluster test-extended release-shards mutants docs dist pages golden pictures bench clean
 
 help:
-	@echo "make demo    create a real cluster, rehearse and run its upgrade, print the report (FROM=1.36 TO=1.37)"
+	@echo "make demo    create a real cluster, rehearse and run its upgrade, print the report (FROM=1.37 TO=1.38)"
 	@echo "make demo-gitops  upgrade dev and prod through pull requests, then roll back with a revert"
 	@echo "make test    run the static checks and the tests that need only Python"
 	@echo "make test-cluster  run the tests with real software and clusters (needs root)"

@@ -27,8 +27,8 @@ ENTRIES = {
     "Workstations": ("Linux", "SSH through a bastion", "macOS"),
 }
 GAPS = {
-    "Kubernetes": "The data for 1.38 comes from 1.38.0-rc.0, and has no checksums, release notes, "
-    "add-on ranges or new `lint --fix` conversions.",
+    "Kubernetes": "The data for 1.38 has no checksums, add-on ranges or new `lint --fix` "
+    "conversions, and its release notes end at 1.38.0-rc.1. pawl downloads the final notes.",
     "etcd": "The downgrade to 3.4 is only simulated in machine groups. The link check has run with "
     "three members of 3.4 to 3.6. Stacked etcd in a group has run only with three machines, a "
     "surge and the `command` driver.",

@@ -1,7 +1,8 @@
 """The two Kubernetes releases that tests with real binaries upgrade between.
 
 The default is the newest pair on conda-forge if micromamba is installed, because it never needs a
-build. Otherwise, and with PAWL_TEST_NEWEST=1 (which most shards set), it is the newest pair.
+build. Otherwise, and with PAWL_TEST_NEWEST=1 (which most shards set), it is `NEWEST`. Newer
+releases have their own shards (`RECENT_UPGRADES` in lab/versions.py).
 """
 
 from __future__ import annotations

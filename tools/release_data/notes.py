@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from pawl.check.changelog.decisions import RULES
-from pawl.check.changelog.parse import between, releases
+from pawl.check.changelog.parse import NEWEST_PATCH, between, items, releases
 from pawl.core.model.release_notes import URGENT
 from pawl.core.model.version import Version
 
@@ -26,17 +26,18 @@ def table() -> dict[str, Any]:
     origins = {minor: f"CHANGELOG-1.{minor}.md" for minor in files}
     texts = {minor: text for minor, (_, text) in files.items()}
     until = {}
+    found = between(texts.values(), Version(1, FIRST - 1, NEWEST_PATCH), Version(2, 0, 0))
     for minor, text in texts.items():
-        # The source of a minor's first release does not contain the final notes of that release.
-        if read := [v for v, _ in releases(text) if not v.pre and v.minor == minor]:
-            until[f"1.{minor}"] = str(max(read))
-        else:
-            print(f"The release notes of 1.{minor} are not final yet; pawl will report PAWL-K002.")
-    newest = max(Version.parse(v) for v in until.values())
-    items = between(texts.values(), Version(1, FIRST - 1, 9999), newest)
+        sections = {version: notes for version, notes in releases(text) if version.minor == minor}
+        final = [version for version in sections if not version.pre]
+        until[f"1.{minor}"] = str(max(final or sections))
+        if not final:
+            # The source of a minor's first release has only the notes of its pre-releases.
+            for version in sorted(sections):
+                found += tuple(items(version, sections[version]))
     rows = [
         {**msgspec.to_builtins(item), "source": origins[Version.parse(item.version).minor]}
-        for item in items
+        for item in found
         if item.category in URGENT or (item.category == "breaking" and RULES.keys() & {*item.prs})
     ]
     return {"until": until, "notes": rows}

@@ -295,6 +295,7 @@ def observe_node(world: World, name: str, pods: int) -> Node:
         boot_id=node.boot_id,
         kube_proxy=(node.kube_proxy or None) if world.runs(node.host, "kube-proxy") else None,
         runtime=f"containerd://{node.containerd}" if node.containerd else "",
+        os_image="Debian GNU/Linux",
         ready=ready,
         is_lost=not ready,
         taints=tuple(node.taints),

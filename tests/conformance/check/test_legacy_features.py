@@ -1,4 +1,4 @@
-"""The objects of a cluster decide the release notes of Kubernetes 1.25 to 1.28."""
+"""The objects of a cluster decide some release notes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ pytestmark = pytest.mark.anyio
 
 async def test_users_are_found_unless_a_csi_driver_serves_them(tmp_path: Path) -> None:
     template = {"template": {"spec": {"volumes": [{"name": "rbd", "cephfs": {}}]}}}
+    env = [{"name": "A", "valueFrom": {"fileKeyRef": {"volumeName": "v", "path": "p", "key": "A"}}}]
     objects = {
+        "Job": [{"spec": {"template": {"spec": {"initContainers": [{"env": env}]}}}}],
         "PersistentVolume": [{"spec": {"cinder": {}}}, {"spec": {"awsElasticBlockStore": {}}}],
         "StorageClass": [{"provisioner": "kubernetes.io/glusterfs"}, {"provisioner": "a.io/rbd"}],
         "CSIDriver": [{"metadata": {"name": "ebs.csi.aws.com"}}],
@@ -38,6 +40,7 @@ async def test_users_are_found_unless_a_csi_driver_serves_them(tmp_path: Path) -
             "cinder": ["PersistentVolume a"],
             "glusterfs": ["StorageClass a"],
             "cephfs": ["CronJob shop/a"],
+            "fileKeyRef": ["Job shop/a"],
             "IPv6DualStack": ["Pod shop/a"],
         }
         routes[PATHS["Pod"]] = (403, {})

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import anyio
@@ -15,7 +16,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.app.check import waivers
-from pawl.app.check.changelog import notes_between
+from pawl.app.check.changelog import notes_between, urgent_notes
 from pawl.app.check.plan_evidence import (
     PreflightCollector,
     PreflightResult,
@@ -48,11 +49,11 @@ from pawl.core.model.facts.workloads import AddOn
 from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.plan import Plan, Target
-from pawl.core.model.release_notes import Acknowledgement
+from pawl.core.model.release_notes import Acknowledgement, ReleaseNote
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.settings.config import Config, FindingsConfig
 from pawl.core.model.settings.layout import LayoutConfig
-from pawl.core.model.version import Minor
+from pawl.core.model.version import Minor, Version
 from pawl.core.ports.inuse import HostConfigSnapshot
 from pawl.core.preflight import checks
 from pawl.core.preflight.plan_evidence import PlanEvidence
@@ -372,10 +373,36 @@ def test_untested_minor_reads_release_notes_from_a_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PAWL_CHANGELOGS", str(tmp_path))
-    assert "PAWL-K002" in {f.code for f in untested(ScriptedSession(cluster())).findings}
-    publish_note(tmp_path, f"{Minor.parse(default_release_data().newest) + 1}.0")
+    newest = Minor.parse(default_release_data().newest)
+    (tmp_path / f"CHANGELOG-{newest}.md").write_text(f"# v{newest}.0\n")
+    [unread] = [f for f in untested(ScriptedSession(cluster())).findings if f.code == "PAWL-K002"]
+    assert f"CHANGELOG-{newest}.md, CHANGELOG-{newest + 1}.md from" in unread.remedy
+    publish_note(tmp_path, f"{newest + 1}.0")
     with pytest.raises(Refused, match=r"PAWL-K001 .*Rotate every widget"):
         untested(ScriptedSession(cluster()))
+
+
+@pytest.mark.anyio
+async def test_final_notes_replace_the_notes_of_a_pre_release(tmp_path, monkeypatch):
+    def note(pr: int) -> ReleaseNote:
+        return ReleaseNote(
+            id=f"{pr}-x", version="1.99.0-rc.0", section="s", category="urgent", text="t", prs=(pr,)
+        )
+
+    async def read(to: str) -> tuple[list[tuple[str, int]], tuple[str, ...], tuple[str, ...]]:
+        versions = Version.parse("1.98.0"), Version.parse(to)
+        notes = await urgent_notes(data, *versions, download=False)
+        return [(i.version, i.prs[0]) for i in notes.items], notes.missing, notes.newer
+
+    data = SimpleNamespace(notes=(note(111), note(222)), notes_until={"1.99": "1.99.0-rc.1"})
+    monkeypatch.setenv("PAWL_CHANGELOGS", str(tmp_path))
+    early = [("1.99.0-rc.0", 111), ("1.99.0-rc.0", 222)]
+    assert await read("1.99.0-rc.1") == (early, (), ())
+    assert await read("1.99.0") == (early, (), ("the changes from 1.99.0-rc.1 to 1.99.0",))
+    assert await read("1.100.0") == (early, ("1.99", "1.100"), ())
+    final = "# v1.99.0\n\n## Urgent Upgrade Notes\n\n- Rotate every widget. (#222, @a)\n"
+    (tmp_path / "CHANGELOG-1.99.md").write_text(final)
+    assert await read("1.99.0") == ([("1.99.0", 222)], (), ())
 
 
 def test_plan_downloads_and_caches_notes_that_are_newer_than_its_data(

@@ -34,7 +34,7 @@ def test_default_is_the_newest_adjacent_prebuilt_pair(
 
 def test_without_a_prebuilt_pair_the_demo_announces_a_build() -> None:
     choice = chosen(prebuilt=("1.34.3",))
-    assert choice[:2] == ("1.36.0", "1.37.0")
+    assert choice[:2] == ("1.37.0", "1.38.0")
     assert "builds Kubernetes from source" in choice.reason
 
 

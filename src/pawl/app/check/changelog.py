@@ -8,7 +8,7 @@ from typing import NamedTuple
 import anyio
 
 from pawl.check.adapters.manifests import changelogs
-from pawl.check.changelog.parse import NEWEST_PATCH, between, missing_release
+from pawl.check.changelog.parse import NEWEST_PATCH, between, missing_release, releases
 from pawl.check.changelog.shipped import UrgentNotes, urgent
 from pawl.core.adapters.download_retries import OPTIONAL
 from pawl.core.model.errors import ConfigError, Unreachable
@@ -89,10 +89,17 @@ async def urgent_notes(
         if missing_release(text, since, to, Minor.parse(minor)):
             incomplete.add(minor)
         texts.append(text)
-    known = {item.id for item in shipped.items}
+    # The final notes of a minor version replace those of its pre-releases, and often reword them.
+    final = {v.minor_line for text in texts for v, _ in releases(text) if not v.pre}
+    kept = []
+    for item in shipped.items:
+        version = Version.parse(item.version)
+        if not (version.pre and version.minor_line in final):
+            kept.append(item)
+    known = {item.id for item in kept}
     more = [i for i in between(texts, since, to) if i.category in URGENT and i.id not in known]
     return UrgentNotes(
-        items=(*shipped.items, *more),
+        items=(*kept, *more),
         missing=tuple(minor for minor in shipped.missing if minor in incomplete),
         newer=shipped.newer if last in incomplete else (),
     )

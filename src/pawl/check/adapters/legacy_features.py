@@ -1,4 +1,5 @@
-"""Finds the objects that use in-tree volume plugins or pass the IPv6DualStack feature gate."""
+"""Finds the objects that use in-tree volume plugins, read variables from a file, or pass the
+IPv6DualStack feature gate."""
 
 from __future__ import annotations
 
@@ -32,13 +33,16 @@ class _Workload(msgspec.Struct, rename="camel"):
     job_template: _Workload | None = None
     volumes: tuple[dict[str, msgspec.Raw], ...] | None = None
     containers: tuple[ContainerPart, ...] | None = None
+    init_containers: tuple[ContainerPart, ...] | None = None
 
     def features(self) -> Iterator[str]:
         if nested := self.spec or self.template or self.job_template:
             yield from nested.features()
         for volume in self.volumes or ():
             yield from (_PLUGINS[field] for field in volume if field in _PLUGINS)
-        for container in self.containers or ():
+        for container in (*(self.init_containers or ()), *(self.containers or ())):
+            if any(each.value_from and each.value_from.file for each in container.env or ()):
+                yield "fileKeyRef"
             if "IPv6DualStack=" in " ".join(container.command_line):
                 yield "IPv6DualStack"
 

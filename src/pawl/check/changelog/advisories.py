@@ -16,8 +16,9 @@ MONITORING = "dashboards and alerting rules that use these metrics"
 HARDENING = "security policy, and recommends an optional restriction"
 
 _REVIEWED = {
-    **dict.fromkeys((109111, 126465, 129023, 129370, 130720, 135393, 142118), DEVELOPERS),
-    **dict.fromkeys((131845, 136399, 136483, 143180), MONITORING),
+    **dict.fromkeys((109111, 126465, 129023, 129370, 130720, 135393), DEVELOPERS),
+    **dict.fromkeys((142118, 143439, 143796), DEVELOPERS),
+    **dict.fromkeys((131845, 136399, 136483, 143180, 143357), MONITORING),
     **dict.fromkeys((128971, 139837), HARDENING),
     109938: "registry mirrors and admission policies, which must allow registry.k8s.io",
     111119: "clusters with KMS encryption, and requires no action",

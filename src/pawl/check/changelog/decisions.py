@@ -27,6 +27,7 @@ the note applies to a cluster."""
 
 _ENFORCED = {
     **dict.fromkeys((122082, 130161, 133779), Code.FLAG_REMOVED),
+    **dict.fromkeys((141741, 141789), Code.GATE_REMOVED),
     **dict.fromkeys((134298, 134744), Code.CGROUP_V1),
     **dict.fromkeys((108797, 111973), Code.API_REMOVED),
 }
@@ -93,10 +94,10 @@ def selinux_mount(facts: Facts) -> Decision | None:
     return _verdict(evidence, "SELinux is disabled on every host with a kubelet")
 
 
-@rule(143213, 143214, 143215)
+@rule(141345, 143213, 143214, 143215)
 def subordinate_ids(facts: Facts) -> Decision | None:
-    """Decide whether the cluster is affected by the release note in Kubernetes 1.35.11, 1.36.7 and
-    1.37.3 that the kubelet fails if its ID range reaches 2^32-1.
+    """Decide whether the cluster is affected by the release note in Kubernetes 1.35.11, 1.36.7,
+    1.37.3 and 1.38 that the kubelet fails if its ID range reaches 2^32-1.
 
     The note's other case, a pod that was assigned that ID, is resolved by draining the node.
     """
@@ -257,17 +258,29 @@ def static_pod_references(facts: Facts) -> Decision | None:
 RULES[136423] = partial(_removed_flag_rule, "kube-controller-manager", "flex-volume-plugin-dir")
 
 
-def _opt_in(gate: str, facts: Facts) -> Decision | None:
-    """Decide a note that only matters if a feature gate that is off by default is set."""
+def _gate_is_set(gate: str, facts: Facts) -> Decision | None:
+    """Decide a note that only matters if a feature gate is set, because the gate is off by default
+    or is removed."""
     if not facts.settings_read(*CONTROL_PLANE, "kubelet"):
         return None
-    return _verdict(
-        facts.gate(gate), f"no component sets the feature gate {gate}, which is off by default"
-    )
+    return _verdict(facts.gate(gate), f"no component sets the feature gate {gate}")
 
 
-RULES[126108] = partial(_opt_in, "RecoverVolumeExpansionFailure")
-RULES[130711] = partial(_opt_in, "ReduceDefaultCrashLoopBackOffDecay")
+RULES[126108] = partial(_gate_is_set, "RecoverVolumeExpansionFailure")
+RULES[130711] = partial(_gate_is_set, "ReduceDefaultCrashLoopBackOffDecay")
+RULES[141741] = partial(_gate_is_set, "PodSchedulingReadiness")
+RULES[141789] = partial(_gate_is_set, "SeparateTaintEvictionController")
+
+
+@rule(144030)
+def windows_memory_metrics(facts: Facts) -> Decision | None:
+    """Decide whether the cluster is affected by the Kubernetes 1.38 release note that Windows nodes
+    report more memory, which can scale workloads up."""
+    nodes = facts.state.nodes if facts.state and facts.nodes_read else ()
+    if not nodes or not all(node.os_image for node in nodes):
+        return None
+    windows = [f"{n.name} runs {n.os_image}" for n in nodes if "windows" in n.os_image.lower()]
+    return _verdict(windows, "no node runs Windows")
 
 
 @rule(134298, 134744)
@@ -435,6 +448,7 @@ RULES[115838] = partial(_legacy_feature, "aws-ebs", cloud_provider="aws")
 RULES[116255] = partial(_legacy_feature, "IPv6DualStack")
 RULES[118143] = partial(_legacy_feature, "cephfs")
 RULES[118303] = RULES[118552] = partial(_legacy_feature, "rbd")
+RULES[143221] = partial(_legacy_feature, "fileKeyRef")  # 1.38 parses these files more strictly.
 
 # 1.25: KMS encryption changes its cipher.
 RULES[111119] = partial(_removed_flag_rule, "kube-apiserver", "encryption-provider-config")

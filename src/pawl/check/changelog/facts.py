@@ -32,8 +32,9 @@ class ApiFacts:
         dynamic_resources: Whether any DeviceClass or ResourceSlice exists.
         proxies: The configuration of each kube-proxy DaemonSet in kube-system, represented as a
             host. In kubeadm clusters, the hosts have no kube-proxy configuration files.
-        legacy_features: The objects that use each in-tree volume plugin, such as "rbd", or the
-            feature gate "IPv6DualStack". Volumes that a CSI driver has taken over are omitted.
+        legacy_features: The objects that use each in-tree volume plugin, such as "rbd", the
+            field "fileKeyRef", or the feature gate "IPv6DualStack". Volumes that a CSI driver has
+            taken over are omitted.
         kubelet_config: The configuration that `kubeadm join` gives a node, represented as a host.
     """
 

@@ -30,6 +30,7 @@ _PR = re.compile(
 )
 _SIG = re.compile(r"\[SIGs? ([^\]]+)\]\s*$")
 _CREDIT = re.compile(r"\s*\(\[#\d+\].*$|\s*\(#\d+, .*$", re.S)
+_ENDS_WITH_CREDIT = re.compile(r"\[@[^\]]+\]\([^)]*\)\)(?: \[SIGs? [^\]]+\])?\s*\Z")
 
 _SKIPPED = re.compile(
     r"^(Downloads|Source Code|(Client|Server|Node) [Bb]inaries|Container Images|Dependencies"
@@ -172,12 +173,20 @@ def _entries(notes: str) -> Iterator[tuple[str, str, str]]:
                 headings.pop()
             headings.append((level, heading[2]))
             paragraph = is_prose(heading[2])
-        elif line.startswith(("- ", "* ", " - ", " * ")):
+        elif _starts_entry(line, current):
             yield from flush()
             current.append(line)
         elif (current and _continues(line, current[-1])) or (paragraph and line.strip()):
             current.append(line)
     yield from flush()
+
+
+def _starts_entry(line: str, current: list[str]) -> bool:
+    """Return whether a line starts a note. Kubernetes' generator indents each urgent note after the
+    first like a nested list item, so only the credit of the previous note tells them apart."""
+    if line.startswith(("- ", "* ", " - ", " * ")):
+        return True
+    return bool(_ITEM.match(line) and _ENDS_WITH_CREDIT.search("\n".join(current)))
 
 
 def _continues(line: str, before: str) -> bool:

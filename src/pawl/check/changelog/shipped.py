@@ -2,7 +2,8 @@
 report the releases that this data does not cover.
 
 Patch releases rarely contain urgent notes, so a missing patch release is a smaller gap than a
-missing minor release.
+missing minor release. Until a minor version's final notes are in the data, those of its
+pre-releases stand in for them, and the changes after the last pre-release count like a patch.
 """
 
 from __future__ import annotations
@@ -43,10 +44,10 @@ def urgent(release_data: ReleaseData, since: Version, to: Version) -> UrgentNote
     while minor <= to.minor_line:
         until = release_data.notes_until.get(str(minor))
         first = max(Version.parse(until), since) if until else since
-        if until is None and minor > since.minor_line:
+        if minor > since.minor_line and (until is None or (first.pre and minor < to.minor_line)):
             missing.append(str(minor))
         elif minor == to.minor_line and first < to:
-            newer.append(f"{_next(first)} to {to}" if _next(first) < to else str(to))
+            newer.append(_releases_after(first, to))
         minor = minor + 1
     return UrgentNotes(items=items, missing=tuple(missing), newer=tuple(newer))
 
@@ -61,5 +62,8 @@ def _reached(release: Version, since: Version, to: Version) -> bool:
     return since < release <= to and not skipped
 
 
-def _next(version: Version) -> Version:
-    return Version(version.major, version.minor, version.patch + 1)
+def _releases_after(last_read: Version, to: Version) -> str:
+    if last_read.pre:
+        return f"the changes from {last_read} to {to}"
+    first = Version(last_read.major, last_read.minor, last_read.patch + 1)
+    return f"{first} to {to}" if first < to else str(to)

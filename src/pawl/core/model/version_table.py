@@ -17,7 +17,7 @@ from pawl.core.model.version import Minor, Version
 OLDEST_SUPPORTED = Minor(1, 24)
 """The oldest minor version that pawl upgrades: the first without dockershim, and the first with
 packages on pkgs.k8s.io (https://kubernetes.io/blog/2023/08/15/pkgs-k8s-io-introduction/)."""
-NEWEST_TESTED = Minor(1, 37)
+NEWEST_TESTED = Minor(1, 38)
 """The newest minor version whose final release has a recorded upgrade (tests/lab/results). A newer
 target needs `--allow-untested`, even if the release data covers it."""
 

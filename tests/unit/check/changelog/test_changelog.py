@@ -104,6 +104,23 @@ def state(*flags: str, reachable: bool = True, runtime: str = "containerd://2.2.
     )
 
 
+@pytest.mark.parametrize("sigs", ["", " [SIG Node]"])
+@pytest.mark.parametrize("indent", ["", " ", "  "])
+def test_indented_item_after_a_credit_is_a_note_of_its_own(indent, sigs) -> None:
+    def credit(pr: int) -> str:
+        return f"([#{pr}](https://example.com/{pr}), [@a](https://example.com/a)){sigs}"
+
+    text = (
+        "# v1.37.0\n\n## Urgent Upgrade Notes\n\n"
+        f" - Rename a metric:\n  - in alerts\n  - in dashboards {credit(1)}\n"
+        f"{indent}- Pods can fail to start. {credit(2)}\n"
+    )
+    assert [(i.prs, i.text) for i in between([text], CURRENT, Version(1, 37, 0))] == [
+        ((1,), "Rename a metric:\n  - in alerts\n  - in dashboards"),
+        ((2,), "Pods can fail to start."),
+    ]
+
+
 def test_relevant_notes_are_found_once_with_section_pr_and_sig() -> None:
     found = notes()
     assert set(found) == {10, 11, 13, 14, 15}
@@ -412,7 +429,7 @@ def test_command_reads_offline_and_keeps_acknowledgements(
     assert command("1.36", "1.37", ack=(found,), by="Ada", **run) == 0  # type: ignore[arg-type]
     assert capsys.readouterr().out.endswith(f"\nAda acknowledged {found} in {acks}\n")
     assert command("1.36", "1.37", **run) == 0  # type: ignore[arg-type]
-    assert command("1.36", "1.38", **run) == 3  # type: ignore[arg-type]
+    assert command("1.98", "1.99", **run) == 3  # type: ignore[arg-type]
     assert "Not read" in capsys.readouterr().out
     with pytest.raises(ConfigError, match="not newer than"):
         command("1.37", "1.36", **run)  # type: ignore[arg-type]

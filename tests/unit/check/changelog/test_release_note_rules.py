@@ -68,9 +68,14 @@ def test_table_coverage_is_reported() -> None:
     assert reach("1.99.0", "1.99.1") == ((), ("1.99.1",))
 
 
+def running_os(os_image: str):
+    state = cluster()
+    return replace(state, nodes=tuple(replace(n, os_image=os_image) for n in state.nodes))
+
+
 def facts_of(*changes: tuple[str, dict[str, object]], **of_all: object) -> Facts:
     """Return facts for a fully read cluster. `changes` are (host, HostUse fields) pairs."""
-    state = cluster()
+    state = running_os("Debian GNU/Linux 12")
     uses = []
     for host in state.hosts:
         if not {"control-plane", "worker"} & set(host.roles):
@@ -150,6 +155,11 @@ APPLIES: list[tuple[int, Facts]] = [
     (130401, facts_of(("worker-1", variable("")))),
     (131411, facts_of(*(("cp-1", flag(f"--{name}=/pki/ca.crt", "kube-apiserver"))
                      for name in ("client-ca-file", "requestheader-client-ca-file")))),
+    (141741, facts_of(("cp-1", flag("--feature-gates=PodSchedulingReadiness=true",
+                                 "kube-scheduler")))),
+    (141789, facts_of(("worker-1", setting("featureGates.SeparateTaintEvictionController",
+                                        "true")))),
+    (143221, using("fileKeyRef")), (144030, Facts(running_os("Windows Server 2025 Datacenter"))),
     (136478, facts_of(("cp-1", flag("--audit-log-path=/var/log/audit.log", "kube-apiserver")))),
 ]  # fmt: skip
 
@@ -172,13 +182,13 @@ def test_note_does_not_apply_where_facts_rule_it_out(pr: int) -> None:
 def test_incomplete_facts_decide_nothing(pr: int) -> None:
     manual_review: Verdict = "needs review"
     unread = facts_of(unread=(Unread(source="/x", why="permission denied"),))
-    incomplete = Facts(unread.state, None, unread.in_use, ApiFacts())
+    incomplete = Facts(cluster(), None, unread.in_use, ApiFacts())
     assert decide(item(pr), incomplete) is None
     assert decide(item(pr), Facts(cluster())) is None
     assert evaluate_note(item(pr), Facts(cluster()), TABLES)[0] == manual_review
     # One host that was not read at all.
     facts = facts_of()
-    short = Facts(facts.state, None, (facts.in_use or ())[1:], ApiFacts())
+    short = Facts(cluster(), None, (facts.in_use or ())[1:], ApiFacts())
     assert decide(item(pr), short) is None
 
 
@@ -237,7 +247,7 @@ def test_kube_proxy_variable_is_looked_up_in_its_daemonset() -> None:
     assert verdict(read=False) == "needs review"
 
 
-@pytest.mark.parametrize("minor", range(32, 38))
+@pytest.mark.parametrize("minor", range(32, NEWEST_TESTED.minor + 1))
 def test_unmodified_kubeadm_cluster_needs_no_acknowledgement(minor: int) -> None:
     pause = FlagUse(
         component="kubelet", flag="--pod-infra-container-image=pause:3.10", path=kubeadm_flags.FILE
@@ -280,11 +290,7 @@ def test_kubeadm_note_is_ruled_out_only_for_api_servers_that_are_units() -> None
     ],
 )
 def test_unreviewed_note_blocks_unless_it_addresses_only_others(text: str, blocks: bool) -> None:
-    facts = facts_of()
-    assert facts.state
-    nodes = tuple(replace(n, os_image="Debian GNU/Linux 12") for n in facts.state.nodes)
-    linux = Facts(replace(facts.state, nodes=nodes), None, facts.in_use, facts.api)
-    assert evaluate_notes([unreviewed(text)], linux, TABLES)[0].blocks == blocks
+    assert evaluate_notes([unreviewed(text)], facts_of(), TABLES)[0].blocks == blocks
 
 
 def test_cgroup_v1_notes_leave_the_finding_to_the_preflight_check() -> None:

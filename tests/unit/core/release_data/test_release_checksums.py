@@ -1,12 +1,11 @@
-"""pawl ships checksums for every release in its release data."""
+"""pawl ships checksums for the releases in its release data."""
 
 from __future__ import annotations
 
 import pytest
 
 from pawl.core.adapters.artifacts.catalog import expand
-from pawl.core.model.version import Minor, Version
-from pawl.core.model.version_table import NEWEST_TESTED
+from pawl.core.model.version import Version
 from pawl.core.release_data.checksums import ReleaseChecksums, published_checksums
 from pawl.core.release_data.known_problems import known_problems
 from pawl.core.release_data.store import default_release_data
@@ -14,10 +13,12 @@ from pawl.core.release_data.table import table
 
 
 @pytest.mark.parametrize("platform", ["linux-amd64", "linux-arm64"])
-def test_every_tested_minor_has_checksums(platform: str) -> None:
+def test_every_minor_with_a_patch_release_has_checksums(platform: str) -> None:
+    """The checksums of a minor's first release are published in the source of the next one. Until
+    then, pawl verifies its signature."""
     names = {name for part in expand("kubernetes") for name in part.binaries} | {"kubeadm"}
     for release in default_release_data().releases:
-        if release.project != "kubernetes" or Minor.parse(release.minor) > NEWEST_TESTED:
+        if release.project != "kubernetes" or Version.parse(release.latest).patch == 0:
             continue
         checksums = published_checksums("kubernetes", f"{release.minor}.0", platform)
         assert checksums is not None, release.minor

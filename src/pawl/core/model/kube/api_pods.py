@@ -79,6 +79,7 @@ class FieldRef(ApiStruct, frozen=True, kw_only=True):
 
 class EnvSource(ApiStruct, frozen=True, kw_only=True):
     config_map: KeyRef | None = field(name="configMapKeyRef", default=None)
+    file: KeyRef | None = field(name="fileKeyRef", default=None)
     field_ref: FieldRef = FieldRef()
 
 

@@ -33,9 +33,10 @@ def notes_read(facts: Facts) -> Iterator[Finding]:
         return
     target = Minor.parse(facts.target.kubernetes)
     since = min([target + -1, *(skew.api_range(facts.state) or ())])
+    files = ", ".join(f"CHANGELOG-{since + n}.md" for n in range(1, target - since + 1))
     remedy = (
         f"Download them with `pawl check changelog {since} {facts.target.kubernetes} --refresh`, "
-        f"then plan again. Without internet access, copy CHANGELOG-{target}.md from the Kubernetes "
+        f"then plan again. Without internet access, copy {files} from the Kubernetes "
         "repository to a directory, and set PAWL_CHANGELOGS to that directory."
     )
     for message in known.notes_unread:
