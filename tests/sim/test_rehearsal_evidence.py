@@ -109,6 +109,11 @@ class ConfiguredSession(SimSession):
         )
 
 
+class UnreadSession(SimSession):
+    async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
+        return ()
+
+
 def configured(cluster: SimCluster) -> SimSession:
     etcd = cluster.world.release("etcd", "3.5.33")
     cluster.world.releases["etcd", "3.5.33", ""] = {**etcd, "etcdutl": "e" * 64}
@@ -232,8 +237,9 @@ async def test_rehearsal_does_not_start_without_valid_input() -> None:
     with pytest.raises(Refused, match="does not upgrade the control plane"):
         await start(configured(cluster), build_plan(cluster, clusters.ETCD))
     upgrade = await planned(cluster)
-    with pytest.raises(Unreachable, match="flags of kube-controller-manager"):
-        await start(cluster.session())
+    unread = UnreadSession(cluster.world, cluster.config, cluster.journal, cluster.lock, "pawl")
+    with pytest.raises(Unreachable, match="flags of kube-apiserver"):
+        await start(unread)
     await run_plan(cluster, upgrade)
     with pytest.raises(Refused, match="Create a new plan"):
         await start(configured(cluster), upgrade)

@@ -15,6 +15,7 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.facts.add_ons import at_release, with_add_on
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.gitops import GitopsConfig
+from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import NEWEST_TESTED
@@ -112,6 +113,18 @@ async def test_newest_release_needs_the_option_until_it_is_tested_and_can_be_rol
     assert {node.kubelet for node in drill.cluster.state().nodes} == {new}
     assert await drill.pawl(f"rollback --to {old} --yes") == 0
     assert {node.kubelet for node in drill.cluster.state().nodes} == {old}
+
+
+@pytest.mark.parametrize("component", [*CONTROL_PLANE, "kubelet"])
+@virtual
+async def test_removed_feature_gate_blocks_once_in_any_component(component) -> None:
+    drill = Drill(kubernetes="1.37.4", etcd_version=f"{ETCD}.1", workers=1)
+    host = drill.world.hosts["worker-1" if component == "kubelet" else "cp-1"]
+    gate = "--feature-gates=PodSchedulingReadiness=true"
+    host.flags[component] = (*host.flags.get(component, ()), gate)
+    assert await drill.pawl("plan --to 1.38") == 2
+    assert "PAWL-U001" in drill.out
+    assert "PAWL-K001" not in drill.out
 
 
 @virtual

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from pawl.check.changelog.decisions import RULES
-from pawl.check.changelog.parse import NEWEST_PATCH, between, items, releases
+from pawl.check.changelog.parse import NEWEST_PATCH, between, releases
 from pawl.core.model.release_notes import URGENT
 from pawl.core.model.version import Version
 
@@ -26,18 +26,14 @@ def table() -> dict[str, Any]:
     origins = {minor: f"CHANGELOG-1.{minor}.md" for minor in files}
     texts = {minor: text for minor, (_, text) in files.items()}
     until = {}
-    found = between(texts.values(), Version(1, FIRST - 1, NEWEST_PATCH), Version(2, 0, 0))
     for minor, text in texts.items():
-        sections = {version: notes for version, notes in releases(text) if version.minor == minor}
-        final = [version for version in sections if not version.pre]
-        until[f"1.{minor}"] = str(max(final or sections))
-        if not final:
-            # The source of a minor's first release has only the notes of its pre-releases.
-            for version in sorted(sections):
-                found += tuple(items(version, sections[version]))
+        # The source of a minor's first release has only the notes of its pre-releases.
+        read = [version for version, _ in releases(text) if version.minor == minor]
+        until[f"1.{minor}"] = str(max([version for version in read if not version.pre] or read))
+    items = between(texts.values(), Version(1, FIRST - 1, NEWEST_PATCH), Version(2, 0, 0))
     rows = [
         {**msgspec.to_builtins(item), "source": origins[Version.parse(item.version).minor]}
-        for item in found
+        for item in items
         if item.category in URGENT or (item.category == "breaking" and RULES.keys() & {*item.prs})
     ]
     return {"until": until, "notes": rows}

@@ -18,13 +18,12 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.host_config import FlagRejection, FlagUse, HostUse
 from pawl.core.model.findings import Finding
 from pawl.core.model.plan import Plan
+from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.version import Version
 from pawl.core.ports.inuse import GeneratedPod, HostConfigSnapshot
 from pawl.core.release_data.rows import Api
 from pawl.core.release_data.store import default_release_data
 from pawl.simulator.world import World
-
-VALIDATED_COMPONENTS = ("kube-apiserver", "kubelet")
 
 
 class EmptyScanSource:
@@ -90,7 +89,7 @@ class CompatibleCluster:
                     selinux="disabled",
                     flags=tuple(
                         FlagUse(component=c, flag=flag, path=f"/etc/kubernetes/{c}.env", line=line)
-                        for c in VALIDATED_COMPONENTS
+                        for c in (*CONTROL_PLANE, "kubelet")
                         if c in host.current
                         for line, flag in enumerate(("--v=2", *host.flags.get(c, ())), 1)
                     ),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -375,7 +376,10 @@ def test_untested_minor_reads_release_notes_from_a_directory(
     monkeypatch.setenv("PAWL_CHANGELOGS", str(tmp_path))
     newest = Minor.parse(default_release_data().newest)
     (tmp_path / f"CHANGELOG-{newest}.md").write_text(f"# v{newest}.0\n")
-    [unread] = [f for f in untested(ScriptedSession(cluster())).findings if f.code == "PAWL-K002"]
+    state = cluster()
+    linux = replace(state, nodes=tuple(replace(n, os_image="Debian") for n in state.nodes))
+    session = ScriptedSession(linux, api=dataclasses.replace(API, legacy_features={}))
+    [unread] = [f for f in untested(session).findings if f.code == "PAWL-K002"]
     assert f"CHANGELOG-{newest}.md, CHANGELOG-{newest + 1}.md from" in unread.remedy
     publish_note(tmp_path, f"{newest + 1}.0")
     with pytest.raises(Refused, match=r"PAWL-K001 .*Rotate every widget"):
@@ -383,7 +387,7 @@ def test_untested_minor_reads_release_notes_from_a_directory(
 
 
 @pytest.mark.anyio
-async def test_final_notes_replace_the_notes_of_a_pre_release(tmp_path, monkeypatch):
+async def test_final_notes_replace_only_the_notes_that_they_repeat(tmp_path, monkeypatch):
     def note(pr: int) -> ReleaseNote:
         return ReleaseNote(
             id=f"{pr}-x", version="1.99.0-rc.0", section="s", category="urgent", text="t", prs=(pr,)
@@ -398,11 +402,11 @@ async def test_final_notes_replace_the_notes_of_a_pre_release(tmp_path, monkeypa
     monkeypatch.setenv("PAWL_CHANGELOGS", str(tmp_path))
     early = [("1.99.0-rc.0", 111), ("1.99.0-rc.0", 222)]
     assert await read("1.99.0-rc.1") == (early, (), ())
-    assert await read("1.99.0") == (early, (), ("the changes from 1.99.0-rc.1 to 1.99.0",))
+    assert await read("1.99.0") == (early, (), ("the releases after 1.99.0-rc.1",))
     assert await read("1.100.0") == (early, ("1.99", "1.100"), ())
     final = "# v1.99.0\n\n## Urgent Upgrade Notes\n\n- Rotate every widget. (#222, @a)\n"
     (tmp_path / "CHANGELOG-1.99.md").write_text(final)
-    assert await read("1.99.0") == ([("1.99.0", 222)], (), ())
+    assert await read("1.99.0") == ([early[0], ("1.99.0", 222)], (), ())
 
 
 def test_plan_downloads_and_caches_notes_that_are_newer_than_its_data(

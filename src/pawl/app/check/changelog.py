@@ -8,7 +8,7 @@ from typing import NamedTuple
 import anyio
 
 from pawl.check.adapters.manifests import changelogs
-from pawl.check.changelog.parse import NEWEST_PATCH, between, missing_release, releases
+from pawl.check.changelog.parse import NEWEST_PATCH, between, missing_release, without_superseded
 from pawl.check.changelog.shipped import UrgentNotes, urgent
 from pawl.core.adapters.download_retries import OPTIONAL
 from pawl.core.model.errors import ConfigError, Unreachable
@@ -61,9 +61,12 @@ def notes_between(since: str, to: str, source: str = "", *, refresh: bool = Fals
         read.append(where)
     items = between(texts, first, last)
     loaded_ids = {i.id for i in items}
-    built_in = urgent(default_release_data(), first, last).items
-    items += tuple(i for i in built_in if minor_of(i.version) in missing and i.id not in loaded_ids)
-    return LoadedNotes(items, tuple(read), tuple(unread))
+    for item in urgent(default_release_data(), first, last).items:
+        # A plan can block on the note of a pre-release, which a changelog need not contain.
+        is_needed = minor_of(item.version) in missing or Version.parse(item.version).pre
+        if is_needed and item.id not in loaded_ids:
+            items += (item,)
+    return LoadedNotes(without_superseded(items), tuple(read), tuple(unread))
 
 
 async def urgent_notes(
@@ -89,17 +92,10 @@ async def urgent_notes(
         if missing_release(text, since, to, Minor.parse(minor)):
             incomplete.add(minor)
         texts.append(text)
-    # The final notes of a minor version replace those of its pre-releases, and often reword them.
-    final = {v.minor_line for text in texts for v, _ in releases(text) if not v.pre}
-    kept = []
-    for item in shipped.items:
-        version = Version.parse(item.version)
-        if not (version.pre and version.minor_line in final):
-            kept.append(item)
-    known = {item.id for item in kept}
+    known = {item.id for item in shipped.items}
     more = [i for i in between(texts, since, to) if i.category in URGENT and i.id not in known]
     return UrgentNotes(
-        items=(*kept, *more),
+        items=without_superseded((*shipped.items, *more)),
         missing=tuple(minor for minor in shipped.missing if minor in incomplete),
         newer=shipped.newer if last in incomplete else (),
     )

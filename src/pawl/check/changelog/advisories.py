@@ -17,7 +17,7 @@ HARDENING = "security policy, and recommends an optional restriction"
 
 _REVIEWED = {
     **dict.fromkeys((109111, 126465, 129023, 129370, 130720, 135393), DEVELOPERS),
-    **dict.fromkeys((142118, 143439, 143796), DEVELOPERS),
+    **dict.fromkeys((136254, 142118, 143439, 143796), DEVELOPERS),
     **dict.fromkeys((131845, 136399, 136483, 143180, 143357), MONITORING),
     **dict.fromkeys((128971, 139837), HARDENING),
     109938: "registry mirrors and admission policies, which must allow registry.k8s.io",

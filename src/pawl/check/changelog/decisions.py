@@ -267,6 +267,7 @@ def _gate_is_set(gate: str, facts: Facts) -> Decision | None:
 
 
 RULES[126108] = partial(_gate_is_set, "RecoverVolumeExpansionFailure")
+RULES[126620] = partial(_gate_is_set, "InPlacePodVerticalScaling")
 RULES[130711] = partial(_gate_is_set, "ReduceDefaultCrashLoopBackOffDecay")
 RULES[141741] = partial(_gate_is_set, "PodSchedulingReadiness")
 RULES[141789] = partial(_gate_is_set, "SeparateTaintEvictionController")

@@ -1,20 +1,20 @@
 """Parse CHANGELOG files into the urgent, breaking, removal and deprecation notes of an upgrade.
 
 A file lists releases from the newest down to the alphas. The `# v1.N.0` section covers the whole
-minor version, and the alpha and beta sections repeat its notes, so pre-releases are skipped. Patch
+minor version, so the sections of its pre-releases only add the urgent notes that it lacks. Patch
 releases between the two versions are included. The `category` module classifies each note.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
 from pawl.check.changelog.category import category as category_of
 from pawl.check.changelog.category import is_prose
-from pawl.core.model.release_notes import Category, ReleaseNote, note_id
+from pawl.core.model.release_notes import URGENT, Category, ReleaseNote, note_id
 from pawl.core.model.version import Minor, Version
 
 NEWEST_PATCH = 9999
@@ -61,6 +61,12 @@ def between(texts: Iterable[str], since: Version, to: Version) -> tuple[ReleaseN
             elif item.version != found[duplicate].version:
                 old = found[duplicate]
                 found[duplicate] = msgspec.structs.replace(old, also=(*old.also, item.version))
+    for version, notes in all_releases:
+        if version.pre and since < version <= to:
+            for item in items(version, notes):
+                is_listed = item.id in found and found[item.id].category in URGENT
+                if item.category in URGENT and not is_listed:
+                    found[item.id] = item
     # some minor releases list SIGs only in their alphas
     if any(not item.sigs for item in found.values()):
         pr_sigs = _sigs_by_pr(notes for _, notes in all_releases)
@@ -72,9 +78,19 @@ def between(texts: Iterable[str], since: Version, to: Version) -> tuple[ReleaseN
         "urgent": 0, "action required": 1, "security": 2, "breaking": 3, "removal": 4,
         "deprecation": 5,
     }  # fmt: skip
-    return tuple(
+    return without_superseded(
         sorted(found.values(), key=lambda i: (Version.parse(i.version), order[i.category]))
     )
+
+
+def without_superseded(notes: Sequence[ReleaseNote]) -> tuple[ReleaseNote, ...]:
+    """Omit each note of a pre-release that an urgent final note repeats, often in other words.
+
+    The others stay, because the final notes can lack an urgent one, such as #126620 in 1.32.
+    """
+    early = {note.id for note in notes if Version.parse(note.version).pre}
+    final = {pr for n in notes if n.category in URGENT and n.id not in early for pr in n.prs}
+    return tuple(note for note in notes if note.id not in early or final.isdisjoint(note.prs))
 
 
 def missing_release(text: str, since: Version, to: Version, minor: Minor) -> str:

@@ -64,6 +64,6 @@ def _reached(release: Version, since: Version, to: Version) -> bool:
 
 def _releases_after(last_read: Version, to: Version) -> str:
     if last_read.pre:
-        return f"the changes from {last_read} to {to}"
+        return f"the releases after {last_read}"
     first = Version(last_read.major, last_read.minor, last_read.patch + 1)
     return f"{first} to {to}" if first < to else str(to)

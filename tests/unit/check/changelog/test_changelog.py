@@ -121,6 +121,26 @@ def test_indented_item_after_a_credit_is_a_note_of_its_own(indent, sigs) -> None
     ]
 
 
+@pytest.mark.parametrize(
+    ("section", "final", "version"),
+    [
+        ("Urgent Upgrade Notes", "Removed a state file. (#123, @a)", "1.37.0"),
+        ("Urgent Upgrade Notes", "The state file is gone. (#123, @a)", "1.37.0"),
+        ("Bug or Regression", "Removed a state file. (#123, @a)", "1.37.0-rc.0"),
+        ("Bug or Regression", "The state file is gone. (#123, @a)", "1.37.0-rc.0"),
+        ("Feature", "Something else. (#456, @a)", "1.37.0-rc.0"),
+    ],
+)
+def test_urgent_note_of_a_pre_release_is_listed_once(section, final, version) -> None:
+    text = (
+        f"# v1.37.0\n\n## {section}\n\n- {final}\n\n"
+        "# v1.37.0-rc.0\n\n## Urgent Upgrade Notes\n\n- Removed a state file. (#123, @a)\n"
+    )
+    found = between([text], CURRENT, Version(1, 37, 0))
+    assert [(i.version, i.prs) for i in found if i.category == "urgent"] == [(version, (123,))]
+    assert between([text], Version(1, 37, 0), Version(1, 37, 1)) == ()
+
+
 def test_relevant_notes_are_found_once_with_section_pr_and_sig() -> None:
     found = notes()
     assert set(found) == {10, 11, 13, 14, 15}
