@@ -110,8 +110,14 @@ class ConfiguredSession(SimSession):
 
 
 class UnreadSession(SimSession):
+    """A session that cannot read the flags of the controller managers."""
+
     async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
-        return ()
+        readings = []
+        for reading in await super().read_host_usage():
+            flags = tuple(f for f in reading.use.flags if f.component != "kube-controller-manager")
+            readings.append(HostConfigSnapshot(use=replace(reading.use, flags=flags)))
+        return tuple(readings)
 
 
 def configured(cluster: SimCluster) -> SimSession:
@@ -238,7 +244,7 @@ async def test_rehearsal_does_not_start_without_valid_input() -> None:
         await start(configured(cluster), build_plan(cluster, clusters.ETCD))
     upgrade = await planned(cluster)
     unread = UnreadSession(cluster.world, cluster.config, cluster.journal, cluster.lock, "pawl")
-    with pytest.raises(Unreachable, match="flags of kube-apiserver"):
+    with pytest.raises(Unreachable, match="flags of kube-controller-manager"):
         await start(unread)
     await run_plan(cluster, upgrade)
     with pytest.raises(Refused, match="Create a new plan"):
