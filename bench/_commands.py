@@ -1,7 +1,5 @@
 """Runs pawl commands against the configuration that a lab generates."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -12,8 +12,6 @@ Each run records the idle share of the host's CPUs. All nodes share them, so a s
 down the method that computes more. Such runs are reported separately, but are not discarded.
 """
 
-from __future__ import annotations
-
 import argparse
 import base64
 import json

@@ -1,7 +1,5 @@
 """Serve fixed API responses on loopback, and write the credentials of such a server."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import ipaddress

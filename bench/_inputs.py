@@ -1,7 +1,5 @@
 """Generate the inputs of the command benchmarks: manifests, stored objects and logs."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

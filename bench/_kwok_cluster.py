@@ -3,8 +3,6 @@
 Nothing in this module uses pawl's Kubernetes client.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 import os

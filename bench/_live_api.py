@@ -1,7 +1,5 @@
 """A real etcd and API server on loopback, filled with generated objects."""
 
-from __future__ import annotations
-
 import base64
 import json
 import ssl

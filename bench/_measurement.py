@@ -4,8 +4,6 @@
 reports.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

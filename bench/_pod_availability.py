@@ -4,8 +4,6 @@ Pass in each event with its arrival time; the results cover the whole measuremen
 serving while it is Ready and not terminating, which is when a Service sends it new connections.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Any

@@ -4,8 +4,6 @@ The hosts therefore keep their state when pawl is killed, and do not count towar
 script, this module plans and runs the upgrade of the cluster in a directory, or resumes it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 import sys

@@ -5,8 +5,6 @@ real readers and watches is therefore deterministic and limited only by CPU time
 to the simulator.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

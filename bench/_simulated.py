@@ -1,7 +1,5 @@
 """Time the commands that change a cluster, and the Python API, on simulated kubeadm clusters."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

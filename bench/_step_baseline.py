@@ -5,8 +5,6 @@ request. The stops, starts, drains and boots are the same as pawl's, but there i
 journal or verification. Where an operation can run three times, the median is used.
 """
 
-from __future__ import annotations
-
 import http.client
 import ssl
 import statistics
@@ -68,7 +66,7 @@ class StepBaseline:
                 connection.request("GET", path)
                 if connection.getresponse().status == 200:
                     return
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 pass
             finally:
                 connection.close()

@@ -1,7 +1,5 @@
 """Time whole processes, and collect the results in a table with a small and a large input."""
 
-from __future__ import annotations
-
 import shutil
 import statistics
 import subprocess

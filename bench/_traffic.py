@@ -7,8 +7,6 @@ refused connection is retried on the next node, but a request is not retried aft
 there are no pods, the request fails immediately, like a load balancer's 503.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import itertools
@@ -222,7 +220,7 @@ class RedisConnections:
         while True:
             try:
                 await self._poll(targets)
-            except (OSError, TimeoutError, asyncio.IncompleteReadError, ValueError):
+            except OSError, TimeoutError, asyncio.IncompleteReadError, ValueError:
                 await asyncio.sleep(0.05)
 
     async def _poll(self, targets: Targets) -> None:

@@ -1,7 +1,5 @@
 """Time `pawl verify` with a real Prometheus server that holds generated metrics."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 import time

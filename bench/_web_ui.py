@@ -4,8 +4,6 @@ A separate process serves clusters in various run states. Five clusters each wri
 second while the viewers are connected.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import statistics

@@ -22,8 +22,6 @@ Each figure is the median for whole processes, including their start. It exclude
 time, but includes that of the simulator.
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import json

@@ -10,8 +10,6 @@ Each run drains and uncordons both workers. `pawl` runs `pawl maintain` with a h
 nothing. `kubectl` waits until all applications are healthy before it drains the second worker.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

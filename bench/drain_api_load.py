@@ -7,8 +7,6 @@ pawl's real client, which also sees 5,000 static pods of 400 workloads. Comparin
 twice as many nodes, separates the cost per node from the fixed cost of the node phase.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -19,8 +19,6 @@ runs one plan, and the baseline repeats the procedure for each minor version.
 On a saturated host, lower --workers and --rate, which apply to both methods.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

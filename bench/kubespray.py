@@ -10,8 +10,6 @@ The clients run in the third node's network, and reach the API through its nginx
 bench/_comparison.py describes the measurements.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -11,8 +11,6 @@ A pod starts in 20 s, or in 60 s for one pod in 20. pawl uses its default settin
 short soak. It is killed after a third of the workers, and then resumed.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

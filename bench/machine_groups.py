@@ -10,8 +10,6 @@ rest, and terminates each node once the previous node's replacement is healthy. 
 `kubectl drain` before each termination.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

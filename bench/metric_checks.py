@@ -12,8 +12,6 @@ effect size bounds. It evaluates every check, and any failed check counts as a d
     python bench/metric_checks.py [--runs 20] [--nodes 8] [--workloads 6] [--seed 1]
 """
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import math

@@ -20,8 +20,6 @@ The workloads are `web` (3 replicas, with a WebSocket), `backend` (2 replicas, u
 evictions). The manual methods must delete that PDB first, or they would never finish.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

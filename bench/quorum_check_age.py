@@ -8,8 +8,6 @@ it is slightly overestimated.
     python bench/quorum_check_age.py --config pawl.yaml [--times 50]
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

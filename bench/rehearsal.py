@@ -7,8 +7,6 @@ sandbox's file system. The binaries must be cached (`tools/artifacts test`).
     python bench/rehearsal.py [--pods 200 5000] [--from 1.33.4] [--to 1.34.3]
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

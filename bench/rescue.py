@@ -12,8 +12,6 @@ edits the image in each static pod manifest over SSH. The script takes no snapsh
 verifies nothing. Both use the old image on the hosts.
 """
 
-from __future__ import annotations
-
 import argparse
 import io
 import statistics

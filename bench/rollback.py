@@ -13,8 +13,6 @@ restores the earlier versions on every host, and leaves no node or API server ou
 Prints one row per rollback, and exits with 1 if a rollback failed.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

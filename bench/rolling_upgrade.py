@@ -19,8 +19,6 @@ After pawl's last upgrade, _step_baseline.py measures the minimum step durations
 load. Any additional time is pawl's overhead. Compare medians and ratios, not absolute times.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

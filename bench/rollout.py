@@ -9,8 +9,6 @@ One new pod in 20 needs 60 s to start instead of 20 s.
 The simulator checks every PDB after every change to the cluster.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import sys

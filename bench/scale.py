@@ -11,8 +11,6 @@ ssh      The duration of `pawl status` with 20 and 200 hosts on one real sshd. T
 Each measurement runs in a new process. The exit code is 1 if a target is missed.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

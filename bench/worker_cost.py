@@ -8,8 +8,6 @@ counts are those of the requests to the observer, and assume that the watch of t
 The estimate is checked with the cluster of bench/rollout.py, with six pods per worker.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import sys

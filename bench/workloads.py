@@ -10,8 +10,6 @@ most 10 s for planning and 500 MB of memory in total.
 Each row is measured in a separate process, and memory is its peak resident set size.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import resource

@@ -5,8 +5,6 @@ binary (see images/labapp). The Redis image contains the host's redis-server and
 libraries. The archive is named after the digest of its inputs.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

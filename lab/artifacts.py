@@ -1,7 +1,5 @@
 """The artifact settings of labs, and the artifact store that they describe."""
 
-from __future__ import annotations
-
 import os
 
 import msgspec

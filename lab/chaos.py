@@ -4,8 +4,6 @@ Each experiment is a context manager that reverts its fault on exit. Network fau
 rules in the target machine's network namespace, so they do not affect other machines or labs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """The class that `chaos_provider` names in the pawl.yaml of a lab."""
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager
 
 from lab.chaos import Chaos

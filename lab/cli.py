@@ -1,7 +1,5 @@
 """`tools/lab`: create and manage a local test cluster that consists of VM-like machines."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -5,8 +5,6 @@ Every stage of `up` is idempotent, so running it again after an interruption res
 through namespace names and the bridge's alias.
 """
 
-from __future__ import annotations
-
 import secrets
 import shutil
 import threading
@@ -15,7 +13,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -41,7 +38,6 @@ from pawl.core.model.plural import counted
 from pawl.core.model.version import Minor
 from pawl.core.ports.artifacts import Artifact
 
-T = TypeVar("T")
 Fetch = Callable[[str, str], Artifact]
 """A function that returns the verified binaries for a product and a version."""
 
@@ -615,7 +611,7 @@ def _has_mirror_pod(prober: Prober, address: str, node: str) -> bool:
     return bool(prober.request(address, "GET", path))
 
 
-def _in_parallel(action: Callable[[MachineSpec], T], machines: list[MachineSpec]) -> list[T]:
+def _in_parallel[T](action: Callable[[MachineSpec], T], machines: list[MachineSpec]) -> list[T]:
     """Run the action on all machines in parallel; raise the first error after all have ended."""
     with ThreadPoolExecutor(max_workers=max(1, len(machines))) as pool:
         return list(pool.map(action, machines))

@@ -1,7 +1,5 @@
 """Generate the pawl.yaml that describes a lab cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import cast
 
@@ -135,7 +133,7 @@ def save(lab: LabSpec, directory: LabDir, machines: list[MachineSpec]) -> None:
     data = msgspec.to_builtins(build(lab, directory, machines))
     try:
         existing = yaml.safe_load(directory.config.read_text())
-    except (OSError, yaml.YAMLError):
+    except OSError, yaml.YAMLError:
         existing = None
     if isinstance(existing, dict) and existing.get("cluster") == lab.name:
         grouped = {group["role"] for group in existing.get("groups", ())}

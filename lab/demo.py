@@ -5,8 +5,6 @@ process. Ctrl-C is forwarded to the current command, which stops safely, and the
 then deleted. The demo can be restarted immediately.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Chooses the two Kubernetes releases that the demo upgrades between."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import pairwise
 from typing import NamedTuple

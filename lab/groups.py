@@ -5,8 +5,6 @@
 Each command rewrites the group's listing, so that pawl can poll it cheaply with `cat`.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 import sys

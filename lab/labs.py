@@ -1,7 +1,5 @@
 """Open local lab clusters and fetch the artifacts that they need."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from concurrent.futures import as_completed

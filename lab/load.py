@@ -3,8 +3,6 @@
 This is a quick manual check. The prober measures availability during an upgrade.
 """
 
-from __future__ import annotations
-
 import time
 
 import anyio

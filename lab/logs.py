@@ -1,7 +1,5 @@
 """Save the logs of a lab's machines, and find the errors in them."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from contextlib import suppress

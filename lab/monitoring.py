@@ -9,8 +9,6 @@ scraped on its separate metrics port, as with kubeadm, because any certificate f
 grants access to all data.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from typing import Any

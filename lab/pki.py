@@ -6,8 +6,6 @@ with mode 0600. Each certificate is issued once and stored by name, so a recreat
 same one.
 """
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Readiness checks for lab components, over verified TLS with the lab's certificates."""
 
-from __future__ import annotations
-
 import ssl
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Report the progress of `tools/lab up`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Run commands on the host without a shell, and include the command line in errors."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ a `spec.json`. Runtime state is read from the kernel and the components, so an i
 can be repeated safely.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Literal

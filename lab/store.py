@@ -13,8 +13,6 @@
 Locks use flock(2), so the kernel releases them when the holding process exits for any reason.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

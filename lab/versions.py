@@ -5,8 +5,6 @@ from a fixed table instead of a network lookup, so that the same command always 
 cluster, even offline.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from pawl.core.model.errors import Refused

@@ -3,8 +3,6 @@
 Both are exposed through a NodePort on every worker and on the same port of the load balancer.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from lab.monitoring import cluster_role_binding

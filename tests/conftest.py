@@ -1,7 +1,5 @@
 """Shared pytest configuration: disables Hypothesis deadlines and records test durations."""
 
-from __future__ import annotations
-
 import gc
 import os
 from collections.abc import Iterator

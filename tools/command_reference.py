@@ -3,8 +3,6 @@
 `make pages` writes the file, and a test checks that it is up to date.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections import defaultdict
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ A struct's docstring describes its section, and the docstring below a field desc
 A test compares the committed page with this output, so every new setting is documented.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

@@ -3,8 +3,6 @@
 The page keeps its other text. A comment in each section names the codes that belong there.
 """
 
-from __future__ import annotations
-
 import re
 
 from pawl.core.model.findings import Code, Severity, Trait

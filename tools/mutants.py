@@ -4,8 +4,6 @@ pytest collects the tests once, and one run records the lines that each test exe
 is then a forked process, which runs the tests of its line until one fails.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import importlib

@@ -3,9 +3,6 @@
 A mutation replaces the code of a function or the value of a constant in memory. No file changes.
 """
 
-from __future__ import annotations
-import __future__
-
 import ast
 import copy
 import sys
@@ -184,8 +181,7 @@ def apply(mutation: Mutation, module: ModuleType, functions: Iterable[FunctionTy
 
     tree = ast.Module([mutation.top], [])
     ast.fix_missing_locations(Replace().visit(tree))
-    flags = __future__.annotations.compiler_flag
-    compiled = compile(tree, str(module.__file__), "exec", flags)
+    compiled = compile(tree, str(module.__file__), "exec")
     codes = {(code.co_qualname, code.co_firstlineno): code for code in _nested_code(compiled)}
     matches = [each for each in functions if each.__code__.co_qualname == mutation.owner]
     if not matches:

@@ -5,8 +5,6 @@
 This needs internet access, gpgv and the docker CLI. A failed check does not stop the others.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

@@ -3,8 +3,6 @@
 python tools/record_demo.py docs/images/demo.svg
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import pty

@@ -8,8 +8,6 @@ only plain data (xz-compressed MessagePack). tests/support/sim/saved_runs.py loa
 findings.json lists the finding codes and lint rules that the release publishes.
 """
 
-from __future__ import annotations
-
 import json
 import lzma
 import re

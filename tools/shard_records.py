@@ -3,8 +3,6 @@
 As a script (`make release-shards`), this module lists the shards that a release still requires.
 """
 
-from __future__ import annotations
-
 import math
 import subprocess
 import sys

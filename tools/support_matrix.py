@@ -4,8 +4,6 @@ The page calls an upgrade "simulated" only because `simulated_upgrades` lists it
 tests/slow/test_support_matrix.py plans and runs each entry of that list.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import pairwise
 from typing import NamedTuple

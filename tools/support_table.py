@@ -4,8 +4,6 @@ A version is tested if a record contains its upgrade. Any other entry is tested 
 names it in `Tier.covers` has a record. Other pages link to this table instead of repeating it.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import pairwise
 from pathlib import Path

@@ -5,8 +5,6 @@ As a script, this module validates a shard's name, so that a typo installs nothi
 `--this-week`, it prints the shards for .github/workflows/shards.yml as JSON.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from datetime import UTC, date, datetime

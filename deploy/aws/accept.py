@@ -7,8 +7,6 @@ script prints the recommended pawl.yaml settings. It counts connections over SSH
 must be listed in `hosts`.
 """
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 

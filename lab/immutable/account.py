@@ -1,22 +1,21 @@
 """Creates and accesses the emulated AWS account and the Terraform directory of a lab."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil
 import subprocess
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy import boto3
 
 from lab.machines import cgroups
 from lab.probe import wait
 from lab.store import LabDir, write
 from pawl.core.model.errors import PawlError
-
-if TYPE_CHECKING:
-    from lab.immutable.kops import KopsCluster
+lazy from lab.immutable import real_provider
+lazy from lab.immutable.kops import KopsCluster
 
 REGION = "eu-central-1"
 CGROUP = "aws.cloud"
@@ -48,14 +47,10 @@ class Account:
     @property
     def kops(self) -> KopsCluster:
         """The cluster of a lab that kOps creates."""
-        from lab.immutable.kops import KopsCluster  # other labs do not need boto3
-
         return KopsCluster(self._dir.path / "kops", self.environment["AWS_ENDPOINT_URL"], REGION)
 
     def client(self, service: str) -> Any:
         """Return a boto3 client."""
-        import boto3  # slow to import, and other layouts do not need it
-
         session = boto3.Session("lab", "lab", region_name=REGION)
         return session.client(service, endpoint_url=self.environment["AWS_ENDPOINT_URL"])
 
@@ -92,8 +87,6 @@ class Account:
         if not shutil.which("tofu"):
             raise PawlError("the immutable layout needs OpenTofu: install it, with `tofu` in PATH")
         if spec.real_provider:
-            from lab.immutable import real_provider  # other layouts do not need gRPC
-
             real_provider.install()
         if not self.environment_file.exists():
             if not spec.root_module:

@@ -4,8 +4,6 @@ The lab's own module uses small JSON documents. Other modules use Ignition, of w
 only the image tags of etcd and the kubelet. It does not install the files or start the units.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -4,8 +4,6 @@ It listens on loopback, and for a cloud controller manager also on the lab's bri
 state in memory. `tools/lab down` stops it.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -4,8 +4,6 @@ As in lab/sources/ecosystem.py, the releases are unmodified, but share the newes
 library and are not optimized. The manifests are upstream's example.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 from pathlib import Path

@@ -3,8 +3,6 @@
 Each function names its source. "API reference" is the text of botocore's service model.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from functools import cache, partialmethod

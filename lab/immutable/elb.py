@@ -4,8 +4,6 @@ Like a load balancer with a long connection draining timeout, it keeps establish
 deregistered instance.
 """
 
-from __future__ import annotations
-
 import csv
 import socket
 import time

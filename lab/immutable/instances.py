@@ -4,8 +4,6 @@ A machine's version comes only from the S3 object that its user data names at it
 object is missing or has another hash, the instance runs but its machine never boots.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import threading

@@ -4,8 +4,6 @@ The `kops` command is real. It has a local channel file and placeholder checksum
 binaries, and a proxy setting keeps it from reaching any host but the emulator.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shlex

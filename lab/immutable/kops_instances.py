@@ -4,8 +4,6 @@ Neither nodeup nor etcd-manager runs. A machine takes its role from the user dat
 from nodeup's configuration, and then boots the lab's own image. etcd has a machine outside AWS.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from lab.cluster import Lab

@@ -1,7 +1,5 @@
 """Corrections to moto 5.2 that kOps needs to create a cluster and then find no change."""
 
-from __future__ import annotations
-
 from functools import cache, partialmethod
 from typing import Any
 

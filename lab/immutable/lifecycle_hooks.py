@@ -3,8 +3,6 @@
 An instance stays in `Pending:Wait` or `Terminating:Wait` until CompleteLifecycleAction is called.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from moto.autoscaling import models

@@ -1,7 +1,5 @@
 """Corrections to moto 5.2, where it differs from AWS in ways that affect a rolling replacement."""
 
-from __future__ import annotations
-
 from functools import cache, partialmethod
 from typing import Any
 

@@ -3,8 +3,6 @@
 The field numbers are those of tfplugin5.proto in terraform-plugin-go 0.28.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable, Iterator, Mapping

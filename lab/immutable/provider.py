@@ -4,8 +4,6 @@ It needs no download, and has none of the real provider's delays. It uses the sa
 names and replacement rules, and calls the AWS API. It refreshes only instances and groups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -4,8 +4,6 @@ Each Terraform command spends about 10 CPU-seconds on the schemas of more than 2
 The proxy lists only the types that the module mentions, and forwards the other calls unchanged.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """A control plane node whose kubelet runs the components as static pods, without kubeadm."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

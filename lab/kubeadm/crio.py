@@ -1,7 +1,5 @@
 """Configuration files for lab machines that use CRI-O instead of containerd."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 

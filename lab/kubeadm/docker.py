@@ -1,7 +1,5 @@
 """The files of lab machines that use Docker Engine and cri-dockerd."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Build the node image, with kubelet, kubeadm, kubectl and cri-tools installed as held packages."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Sequence
 from importlib import resources

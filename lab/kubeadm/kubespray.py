@@ -5,8 +5,6 @@ difference is the API server proxy on each worker, which is a systemd unit here 
 pod.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Builds the image of the machine that replaces pkgs.k8s.io and registry.k8s.io in a lab."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

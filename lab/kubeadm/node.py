@@ -1,7 +1,5 @@
 """A machine of a kubeadm cluster: container runtime, installed packages, kubeadm at first boot."""
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import closing

@@ -5,8 +5,6 @@ Names, versions, dependencies, files and units match the packages on pkgs.k8s.io
 has its own flat repository.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 import tempfile

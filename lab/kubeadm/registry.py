@@ -4,8 +4,6 @@ Each image has one layer of binaries, a configuration and a manifest. Layers are
 because compression would take longer than it saves on a local network.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable, Mapping

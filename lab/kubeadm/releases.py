@@ -1,7 +1,5 @@
 """Chooses the releases that a kubeadm lab runs and that its mirror serves."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

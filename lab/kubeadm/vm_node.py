@@ -4,8 +4,6 @@ The kernel and runtime settings follow
 https://kubernetes.io/docs/setup/production-environment/container-runtimes/.
 """
 
-from __future__ import annotations
-
 from lab.machines.cloudinit import Files, Seed
 from pawl.core.model.version import Minor
 

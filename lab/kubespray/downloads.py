@@ -1,7 +1,5 @@
 """Publishes Kubespray's downloads on a lab's mirror, as in an offline installation."""
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 import tarfile

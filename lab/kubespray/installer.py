@@ -1,7 +1,5 @@
 """Runs the playbooks of an unmodified Kubespray checkout on a lab with the `bare` layout."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

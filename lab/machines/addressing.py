@@ -7,8 +7,6 @@ slot, so all static pod routes can be set up in advance, and adding a worker cha
 machine.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 

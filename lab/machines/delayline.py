@@ -9,8 +9,6 @@ The protocol is defined in linux/netfilter/nfnetlink_queue.h. Attributes use net
 netlink headers use host byte order.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """File systems of a fixed size, which a test can fill without filling the host's disk."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from contextlib import suppress

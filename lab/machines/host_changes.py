@@ -1,7 +1,5 @@
 """Change the host's kernel settings for labs, and revert them when the last lab is deleted."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from contextlib import suppress

@@ -6,8 +6,6 @@ possible, so an image uses almost no disk space. Empty opaque directories hide t
 that a machine must not see.
 """
 
-from __future__ import annotations
-
 import ast
 import hashlib
 import os

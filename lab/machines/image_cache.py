@@ -1,7 +1,5 @@
 """Remove old machine images from the cache."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

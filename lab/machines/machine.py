@@ -5,8 +5,6 @@ cgroup. Its supervisor is detached from the process that started it. The supervi
 its PID and start time, and all other processes by the cgroup.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets
@@ -73,7 +71,7 @@ class LabMachine:
     def runtime(self) -> Runtime | None:
         try:
             return msgspec.json.decode(self.dir.runtime_file.read_bytes(), type=Runtime)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return None
 
     def supervisor(self) -> int | None:

@@ -4,8 +4,6 @@ QEMU uses KVM if the host's CPU supports it, and otherwise emulates the CPU. It 
 machine's cgroup, and its tap interface on the lab's bridge disappears when it exits.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socket

@@ -1,7 +1,5 @@
 """Build the Debian root file system from which the disks of virtual machines are created."""
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 from pathlib import Path

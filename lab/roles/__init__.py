@@ -1,7 +1,5 @@
 """First-boot configuration of lab machines, with one module per role."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from lab.immutable import static_pods

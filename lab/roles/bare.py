@@ -1,7 +1,5 @@
 """A node without Kubernetes or a container runtime, for a third-party installer."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Controller-manager and scheduler talk to the API server of their own machine onl
 machine is upgraded as one: they never speak to an API server older than themselves (skew policy).
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 

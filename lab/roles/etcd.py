@@ -1,7 +1,5 @@
 """An etcd member: mTLS for clients and peers, flags in one file, data on its own disk."""
 
-from __future__ import annotations
-
 from lab.machines.cloudinit import File, Files, Seed
 
 

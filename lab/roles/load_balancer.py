@@ -6,8 +6,6 @@ node is being removed (KEP-3836). Every possible worker address has a server lin
 need no reconfiguration.
 """
 
-from __future__ import annotations
-
 from lab.machines.addressing import MAX_CONTROL_PLANES, MAX_WORKERS
 from lab.machines.cloudinit import File, Files, Seed
 

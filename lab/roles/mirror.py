@@ -1,7 +1,5 @@
 """The machine with the packages and container images of a lab (lab/kubeadm/mirror.py)."""
 
-from __future__ import annotations
-
 from lab.kubeadm.mirror import ROOT
 from lab.machines.cloudinit import Files, Seed
 

@@ -1,7 +1,5 @@
 """The monitoring machine: Prometheus, Alertmanager and kube-state-metrics, each its own unit."""
 
-from __future__ import annotations
-
 import json
 
 from lab import monitoring as m

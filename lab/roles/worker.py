@@ -1,7 +1,5 @@
 """A worker: containerd, kubelet and kube-proxy, which reach the API through the load balancer."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

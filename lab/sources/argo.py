@@ -4,8 +4,6 @@ The binaries are compiled without optimizations to shorten the build. This versi
 vulnerabilities, so run it only inside a test cluster.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

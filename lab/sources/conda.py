@@ -5,8 +5,6 @@ The resolver therefore serves them only to configurations that list this source.
 contents are defined in https://github.com/conda-forge/kubernetes-feedstock.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess
@@ -123,7 +121,7 @@ class CondaForge:
         try:
             with tempfile.TemporaryDirectory(prefix="pawl-micromamba-") as root:
                 per_package = [await self._search(Path(root), name) for name in packages]
-        except (SourceUnavailable, msgspec.MsgspecError):
+        except SourceUnavailable, msgspec.MsgspecError:
             return set()
         return set.intersection(*per_package)
 

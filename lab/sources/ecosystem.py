@@ -5,8 +5,6 @@ build: they share one version of each library, and they are not optimized. Their
 come from the same Go modules. Traefik comes from conda-forge.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

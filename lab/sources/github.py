@@ -1,7 +1,5 @@
 """Download the official CoreDNS and crictl binaries, which only labs need, from GitHub."""
 
-from __future__ import annotations
-
 import re
 import tarfile
 from pathlib import Path

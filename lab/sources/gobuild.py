@@ -6,8 +6,6 @@ They are kept after an interrupted build, so that the next attempt can resume.
 Only one build runs per cache, because concurrent builds would slow each other down.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re
@@ -15,6 +13,7 @@ import shutil
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
+lazy import json
 
 import anyio
 import msgspec
@@ -297,8 +296,6 @@ def _binary_name(package: str) -> str:
 
 def _json_stream(text: str) -> list[_Download]:
     """Parse the concatenated JSON objects that `go mod download -json` prints."""
-    import json  # msgspec has no incremental decoder
-
     decoder, found, at = json.JSONDecoder(), [], 0
     while at < len(text):
         if text[at].isspace():

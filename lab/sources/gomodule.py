@@ -11,17 +11,14 @@ The build uses exactly the source code of the release, and go.sum and the checks
 every module. Only the build metadata (commit, date) differs from the official binary.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
-from types import MappingProxyType
 
 from pawl.core.adapters.artifacts.catalog import ETCD_MODULES, MODULES, Component
 from pawl.core.model.version import Version
 
 KUBERNETES_MODULE = MODULES["kubernetes"]
-NONE: Mapping[str, str] = MappingProxyType({})
+NONE: Mapping[str, str] = frozendict()
 
 TAGS = {"cri-o": "containers_image_openpgp exclude_graphdriver_btrfs"}
 """Go build tags that remove a project's dependency on the GPGME and btrfs C libraries."""

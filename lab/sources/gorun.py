@@ -1,7 +1,5 @@
 """Run the go command, stream its output, and terminate it when pawl is interrupted."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import time
@@ -117,7 +115,7 @@ async def _lines(stream: ByteReceiveStream, line: Callable[[str], None], last: d
     while True:
         try:
             raw = await buffered.receive_until(b"\n", 1 << 20)
-        except (anyio.EndOfStream, anyio.IncompleteRead, anyio.DelimiterNotFound):
+        except anyio.EndOfStream, anyio.IncompleteRead, anyio.DelimiterNotFound:
             if rest := buffered.buffer:
                 last.append(rest.decode(errors="replace").strip())
             return

@@ -1,7 +1,5 @@
 """Build and cache the kOps command for the kOps tests. It is unmodified, but not optimized."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from lab.sources.ecosystem import BUILD_FLAGS, build_once

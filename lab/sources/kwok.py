@@ -1,7 +1,5 @@
 """Build and cache KWOK, which reports the status of nodes and pods without running containers."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

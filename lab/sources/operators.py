@@ -3,8 +3,6 @@
 As in ecosystem.py, the projects are unmodified, share their libraries and are not optimized.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 from pathlib import Path

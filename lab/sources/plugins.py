@@ -5,8 +5,6 @@ from plugin.cfg, and a custom build regenerates it (https://coredns.io/manual/to
 full plugin set depends on the client libraries of three clouds, which take most of the build time.
 """
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -7,8 +7,6 @@ that was killed.
 While you write tests, set PAWL_TEST_LAB=NAME to use an existing lab and leave it running.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

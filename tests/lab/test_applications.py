@@ -1,7 +1,5 @@
 """Applications on a real kubeadm cluster, as seen by a client that shares no code with pawl."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time

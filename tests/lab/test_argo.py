@@ -1,7 +1,5 @@
 """deploy/argo upgrades simulated clusters on a real Argo Workflows controller, with PostgreSQL."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable

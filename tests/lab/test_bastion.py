@@ -4,8 +4,6 @@ The cluster is behind a bastion with 200 ms of latency. Its hosts forbid TCP for
 a password, and the kubeconfig runs a credential plugin.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import platform

@@ -1,8 +1,6 @@
 """Upgrade Calico with its operator, then upgrade and roll back Kubernetes, under default-deny
 policies. Each test continues with the cluster of the previous one."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The built-in chaos experiments take effect in a real lab, are measurable, and are reverted."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

@@ -1,7 +1,5 @@
 """Upgrade Cilium with Helm, and then Kubernetes, in a cluster without kube-proxy."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from functools import partial

@@ -6,8 +6,6 @@ the connections. The machines take only their role and version from the trial's 
 boot script does not run.
 """
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

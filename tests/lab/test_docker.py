@@ -1,7 +1,5 @@
 """Upgrade a kubeadm node that runs Docker Engine with cri-dockerd."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Upgrade a cluster that runs flannel, Traefik, CloudNativePG, metrics-server and Argo CD."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

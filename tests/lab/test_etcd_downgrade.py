@@ -1,7 +1,5 @@
 """An online etcd downgrade from 3.6 to 3.5, and its rollback while a member still runs 3.6."""
 
-from __future__ import annotations
-
 import signal
 
 from pawl.core.model.version import Minor

@@ -3,8 +3,6 @@
 Set PAWL_TEST_SEEDS to choose the seeds, for example "3" to repeat one schedule.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

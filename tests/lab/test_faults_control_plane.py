@@ -3,8 +3,6 @@
 Each test starts from a healthy cluster that runs the old release.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import count
 from pathlib import Path

@@ -4,8 +4,6 @@ Each test upgrades the next member that runs the old release and leaves all memb
 that needs more old members resets the cluster.
 """
 
-from __future__ import annotations
-
 import re
 
 import pytest

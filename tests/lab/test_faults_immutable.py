@@ -3,8 +3,6 @@
 The tests share one lab, and each leaves it healthy and on the old Kubernetes release.
 """
 
-from __future__ import annotations
-
 import shutil
 import signal
 import subprocess

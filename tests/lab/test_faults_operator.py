@@ -4,8 +4,6 @@ Each fault must end in a safe state with a clear message, because the next test 
 cluster. Most tests upgrade one old member, so they are ordered to minimize resets.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shutil

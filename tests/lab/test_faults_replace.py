@@ -1,7 +1,5 @@
 """A rolling upgrade that replaces etcd machines and keeps their disks, with missing disks."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from lab.groups import use_groups

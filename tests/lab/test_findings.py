@@ -1,7 +1,5 @@
 """Planning finds and locates what 1.37 breaks in a real cluster, and a clean cluster passes."""
 
-from __future__ import annotations
-
 import base64
 import json
 import shlex

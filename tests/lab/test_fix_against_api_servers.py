@@ -7,8 +7,6 @@ fixtures/accepted_objects.yaml, with each field in turn omitted, empty, zero or 
 Old releases are conda-forge builds, which `tools/setup full` installs if micromamba is available.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import os

@@ -1,7 +1,5 @@
 """Validates a host's flags and files with the target's real binaries, run on the runner."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import tempfile

@@ -3,8 +3,6 @@
 With KVM, the guest runs `make demo`. An emulated CPU is only fast enough for a one-node cluster.
 """
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

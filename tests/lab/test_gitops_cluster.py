@@ -1,7 +1,5 @@
 """A merged change to Terraform variables replaces machines, and its revert rolls them back."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

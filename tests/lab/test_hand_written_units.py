@@ -3,8 +3,6 @@
 Each unit has a different style. The test reads versions and flags from /proc instead of from pawl.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

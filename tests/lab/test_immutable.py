@@ -4,8 +4,6 @@ The AWS cloud controller manager initializes and deletes the Nodes. The second t
 the cluster of the first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """After an upgrade of a hand-edited kubeadm cluster, pawl's first advice resolves each incident."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from support.lab import incidents

@@ -1,7 +1,5 @@
 """`pawl init` on real clusters discovers the same configuration that the lab generated."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

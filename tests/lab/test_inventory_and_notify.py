@@ -3,8 +3,6 @@
 The commands run as separate processes and use the API and SSH, as they do in production.
 """
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -7,8 +7,6 @@ etcd-manager and kOps's add-ons do not run. etcd has its own machine, which pawl
 Each test continues with the cluster of the previous one.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Upgrades of a real kubeadm cluster with static pods, packages and images."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Two identical one-node clusters are upgraded, one after the other.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

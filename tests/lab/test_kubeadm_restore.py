@@ -1,7 +1,5 @@
 """Restore a snapshot with kubeadm's static pods, with pawl killed in each phase."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

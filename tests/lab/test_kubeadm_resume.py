@@ -1,7 +1,5 @@
 """Upgrade a kubeadm cluster from `pawl init`, with a killed pawl, a partition and a bad image."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import anyio

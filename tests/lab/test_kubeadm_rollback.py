@@ -1,7 +1,5 @@
 """Roll back a completed kubeadm upgrade under load, from a workstation without its journal."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

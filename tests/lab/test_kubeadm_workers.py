@@ -1,7 +1,5 @@
 """Upgrade a kubeadm control plane in place, and replace its workers, which run `kubeadm join`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

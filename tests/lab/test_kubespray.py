@@ -1,7 +1,5 @@
 """`pawl init`, an upgrade to the next minor version and a rollback on a kubespray layout."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -3,8 +3,6 @@
 Set PAWL_TEST_KUBESPRAY to a checkout of Kubespray 2.31.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any

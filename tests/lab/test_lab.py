@@ -1,7 +1,5 @@
 """Creating, repairing and destroying a lab, and replacing and breaking its machines."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -5,8 +5,6 @@ completes without alerts. To keep the tests short, scrapes take place every seco
 three seconds.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import ssl

@@ -3,8 +3,6 @@
 pawl first sees each cluster in its mixed state, through `pawl init`. kubectl confirms the results.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Faults that leave a node Ready, on a real kubeadm cluster."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Hooks, containerd upgrades and reboots on real kubeadm clusters."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from pathlib import Path

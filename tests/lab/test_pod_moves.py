@@ -4,8 +4,6 @@ The measurement comes from bench/node_replacement.py, which compares the same me
 drains. Metrics that depend on the speed of the test host are not asserted.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Runs the prober against real etcd, kube-apiserver and HAProxy processes."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ Alertmanager processes on loopback.
 promtool writes the history from a text file, so the tests do not have to wait for it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

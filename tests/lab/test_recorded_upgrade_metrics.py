@@ -7,8 +7,6 @@ A recording (`make demo`, 1.36.0 to 1.37.0, scraped every 5 s) stores the points
 series started, changed or ended, in seconds from its start.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

@@ -4,8 +4,6 @@ The controller manager of Kubernetes 1.34.0 restarts every StatefulSet pod that 
 created (kubernetes/kubernetes#134773), so the prediction is not empty.
 """
 
-from __future__ import annotations
-
 import json
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """Rehearse the replacement of a cluster's machines, with only API and etcd access."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

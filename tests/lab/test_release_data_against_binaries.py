@@ -3,8 +3,6 @@
 The data is derived from source code, so these tests check it against the unmodified binaries.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 import ssl

@@ -1,7 +1,5 @@
 """A workstation without the journal repairs a kubeadm cluster that a completed upgrade broke."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Restores a snapshot with `pawl rollback` on real machines."""
 
-from __future__ import annotations
-
 from support.lab.fault_injection import Cluster, eventually
 from support.versions import NEW, NEW_MINOR, OLD, OLD_MINOR
 

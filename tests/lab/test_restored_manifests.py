@@ -1,7 +1,5 @@
 """Configuration management restores a finalized node's old manifests during an upgrade."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """One kubeadm upgrade with a closing maintenance window, Redis clients, prometheus-operator and
 Chaos Mesh. A fixture runs the upgrade, and each test checks one of these parts."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

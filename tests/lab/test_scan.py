@@ -1,7 +1,5 @@
 """`pawl check scan` against real 1.36 API servers finds exactly what 1.37 breaks."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -6,8 +6,6 @@ creates and deletes them for the `command` driver. pawl has SSH access only to t
 The second test continues with the cluster of the first.
 """
 
-from __future__ import annotations
-
 import json
 import ssl
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Each test continues with the cluster of the previous one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

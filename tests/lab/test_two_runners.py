@@ -1,7 +1,5 @@
 """A runner with no local state continues the run of a killed runner through PostgreSQL."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """A full upgrade on real machines completes even if pawl is killed repeatedly."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Only `make test-extended` runs these tests. Their recorded results (see version_
 "tested on a real cluster" entries of docs/reference/support.md.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Upgrade an external etcd 3.4 cluster under load, and roll it back."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable

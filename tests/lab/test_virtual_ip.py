@@ -1,7 +1,5 @@
 """A virtual IP address that a real keepalived moves between two hosts, as for API servers."""
 
-from __future__ import annotations
-
 import time
 
 import anyio

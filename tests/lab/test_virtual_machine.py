@@ -3,8 +3,6 @@
 Without KVM, the worker is also a very slow host, which tests pawl's default timeouts.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from functools import partial

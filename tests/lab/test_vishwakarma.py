@@ -3,8 +3,6 @@
 The second test continues with the cluster of the first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A kubeadm control plane node returns to service automatically when pawl dies after a stop."""
 
-from __future__ import annotations
-
 import signal
 import time
 from pathlib import Path

@@ -3,8 +3,6 @@
 Uses one control plane without kubelets, so it needs neither a lab nor root.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """The lab's own workloads, seen and planned on real machines."""
 
-from __future__ import annotations
-
 from lab.cluster import Lab
 from support.lab.health import wait_until_healthy
 from support.lab.pawl_process import Pawl

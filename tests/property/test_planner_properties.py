@@ -1,7 +1,5 @@
 """Property tests: every prefix of every plan is safe, and a crash at any step is recoverable."""
 
-from __future__ import annotations
-
 import os
 from typing import Literal
 

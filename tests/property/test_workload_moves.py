@@ -1,7 +1,5 @@
 """Property tests that check pod placement, ordering and scheduling against brute force."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 
 from hypothesis import given, settings

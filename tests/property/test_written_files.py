@@ -1,7 +1,5 @@
 """pawl reads back everything that it writes to a file that users also edit."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The conditions for stopping an etcd member or an API server."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 from functools import partial
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The conditions for deleting a group's machine and its Node."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial

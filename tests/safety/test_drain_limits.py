@@ -1,7 +1,5 @@
 """The limits on unavailable pods, and on the nodes that are upgraded at the same time."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from types import SimpleNamespace
 from typing import Any

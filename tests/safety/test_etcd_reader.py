@@ -1,7 +1,5 @@
 """What the etcd reader concludes from the responses, errors and silence of each endpoint."""
 
-from __future__ import annotations
-
 import errno
 from functools import partial
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The gate permits an action only after current checks, whatever its conditions are."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any

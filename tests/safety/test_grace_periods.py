@@ -1,7 +1,5 @@
 """A planned restart excuses only the symptoms that it can cause, and only for a limited time."""
 
-from __future__ import annotations
-
 from math import inf
 from types import SimpleNamespace
 from typing import Any

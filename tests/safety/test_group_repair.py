@@ -1,7 +1,5 @@
 """A rollback repairs machine groups through their drivers while the API is down."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

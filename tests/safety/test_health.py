@@ -1,7 +1,5 @@
 """The health model: pawl's own failed request never shows that a component is down."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

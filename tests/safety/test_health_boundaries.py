@@ -1,7 +1,5 @@
 """Cases in which exactly one piece of evidence decides the health of a component."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

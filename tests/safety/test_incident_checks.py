@@ -1,7 +1,5 @@
 """The preflight checks of a rollback or a repair: what blocks it, and what is only a warning."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from typing import get_args

@@ -1,7 +1,5 @@
 """The conditions for removing a stacked etcd member of a machine group."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """The conditions for restarting a node, or for deleting its machine."""
 
-from __future__ import annotations
-
 from functools import partial
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """The state of a static pod, as its host's container runtime or its mirror pod reports it."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import AsyncIterator

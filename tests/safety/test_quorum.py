@@ -1,7 +1,5 @@
 """The rules for stopping an etcd member, and the checks after it has restarted."""
 
-from __future__ import annotations
-
 from functools import partial
 from types import SimpleNamespace
 

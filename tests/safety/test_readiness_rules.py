@@ -1,7 +1,5 @@
 """The objects, settings and add-ons that prevent a return to the previous minor version."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

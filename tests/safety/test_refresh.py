@@ -1,7 +1,5 @@
 """A partial read replaces what it has read, and keeps the other values and their errors."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """The repair of a broken control plane, and its limits."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from math import inf

@@ -1,7 +1,5 @@
 """A repair that changes a version verifies the running binary, like any other step."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Which components and machines a repair changes, and to which version."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """The checks with which a repair step notices that the cluster has changed since its plan."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from types import SimpleNamespace

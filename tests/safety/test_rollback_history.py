@@ -1,7 +1,5 @@
 """No sequence of rollbacks takes the API servers back by more than one minor version."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """How far the API servers can return, and when that needs the readiness check."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

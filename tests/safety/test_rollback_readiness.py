@@ -1,7 +1,5 @@
 """A rollback to the previous minor version waits for its findings to be fixed or waived."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A plan names the workloads that old controllers restart, and never loses one of their pods."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Whether an API server is serving, by its own responses and by the load balancer's check."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Each rule of the version skew policy, and the effect of emulation."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """When a soak begins, ends, fails or pauses, on a cluster that changes at given times."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Which sources the control loop reads again, and which earlier results it may keep."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from types import SimpleNamespace
 from typing import Any, NamedTuple

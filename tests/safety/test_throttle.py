@@ -1,7 +1,5 @@
 """The throttle halves and doubles its limit, between 1 and the plan's cap."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

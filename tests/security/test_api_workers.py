@@ -1,7 +1,5 @@
 """A kubelet cannot use its Node object to redirect pawl's commands to another host."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

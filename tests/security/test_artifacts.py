@@ -1,7 +1,5 @@
 """A malicious release server cannot get a binary executed or an unverified file accepted."""
 
-from __future__ import annotations
-
 import base64
 import datetime
 import hashlib

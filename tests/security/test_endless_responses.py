@@ -1,7 +1,5 @@
 """An endless response cannot exhaust the runner's memory."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gzip

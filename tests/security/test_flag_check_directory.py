@@ -1,7 +1,5 @@
 """No host configuration can make a flag check write outside its temporary directory."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Invalid output from one host is ignored and never stops pawl from reading the other hosts."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

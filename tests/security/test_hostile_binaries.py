@@ -1,7 +1,5 @@
 """Reading Go build information is safe for any binary that a pod's owner provides."""
 
-from __future__ import annotations
-
 import contextlib
 import struct
 

@@ -1,7 +1,5 @@
 """Runs every command that reads a cluster against objects with hostile text in every field."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

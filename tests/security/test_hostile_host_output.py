@@ -1,7 +1,5 @@
 """Any output from a host results in facts, an unavailable source or a clear error."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

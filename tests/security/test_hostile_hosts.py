@@ -1,7 +1,5 @@
 """Data that a host reports over SSH or through its kubelet cannot affect other hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """Run pawl's host scripts next to real processes that impersonate Kubernetes components."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

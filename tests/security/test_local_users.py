@@ -1,7 +1,5 @@
 """An unprivileged user on a host cannot block an upgrade."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,8 +1,6 @@
 """Untrusted objects: the drain planner and `pawl lint` return a result, report the objects that
 they could not read, and use resources in proportion to the input."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

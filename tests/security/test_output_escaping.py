@@ -1,7 +1,5 @@
 """Untrusted text is displayed without being interpreted by a terminal, browser or CI system."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

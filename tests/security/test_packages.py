@@ -1,16 +1,14 @@
 """Malicious packages are rejected, and only the requested files are ever written."""
 
-from __future__ import annotations
-
 import io
 import lzma
 import tarfile
 from collections.abc import Callable
+from compression import zstd
 from pathlib import Path
 
 import anyio
 import pytest
-import zstandard
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -116,7 +114,7 @@ def test_malicious_package_is_rejected_and_leaves_no_files(what: str, tmp_path: 
     "make",
     [
         lambda: package(entry(KUBELET, data=b"\0" * (1 << 22))),
-        lambda: ar((*HEAD, ("data.tar.zst", zstandard.compress(GOOD + b"\0" * (1 << 22))))),
+        lambda: ar((*HEAD, ("data.tar.zst", zstd.compress(GOOD + b"\0" * (1 << 22))))),
         lambda: package(entry("other", data=b"\0" * (1 << 22)) + GOOD),
         lambda: package(entry("name", tarfile.GNUTYPE_LONGNAME, b"\0" * (1 << 22)) + GOOD),
     ],

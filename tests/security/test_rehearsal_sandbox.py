@@ -1,7 +1,5 @@
 """Nothing in a rehearsal's sandbox can reach the host, and nothing in it outlives pawl."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

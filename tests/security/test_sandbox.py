@@ -3,8 +3,6 @@
 The tests use bash as the binary, because its built-ins can attempt all of these.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """No OpenSSH user configuration lets a host use the agent or run commands on the runner."""
 
-from __future__ import annotations
-
 from contextlib import chdir, suppress
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A shared database holds the approvals for every cluster, so the server must be authenticated."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import zlib

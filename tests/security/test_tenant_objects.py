@@ -1,7 +1,5 @@
 """An object that the API accepts but pawl cannot parse affects only its own namespace."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A tenant's objects cannot affect other tenants or stall pawl."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.check.adapters.scan import helm

@@ -1,7 +1,5 @@
 """The web UI displays text from clusters without letting a browser interpret it."""
 
-from __future__ import annotations
-
 import re
 import time
 from html.parser import HTMLParser

@@ -1,7 +1,5 @@
 """Tests that a single `pawl runs abort` restores service, wherever the previous run was killed."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.simulator.cluster import SimCluster

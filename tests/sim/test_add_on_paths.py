@@ -1,7 +1,5 @@
 """Upgrade paths of add-ons across Kubernetes versions, and add-ons that are Helm releases."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from itertools import count
 from pathlib import Path

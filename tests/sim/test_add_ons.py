@@ -1,7 +1,5 @@
 """Tests of add-on upgrades in full runs, both for kubeadm's add-ons and for those in pawl.yaml."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from itertools import count, groupby
 

@@ -1,7 +1,5 @@
 """Workloads that were broken before the run cause warnings and do not hold up the upgrade."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

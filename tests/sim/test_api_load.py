@@ -1,7 +1,5 @@
 """Tests that the number of full list requests in a run does not grow with the number of nodes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

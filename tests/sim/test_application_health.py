@@ -1,7 +1,5 @@
 """Application regressions pause a run at soaks, points of no return, drains and verification."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from math import inf

@@ -1,7 +1,5 @@
 """Tests that hosts run exactly the approved binaries, even if their files were tampered with."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

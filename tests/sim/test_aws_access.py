@@ -1,7 +1,5 @@
 """A run on simulated AWS checks its credentials, pauses without them, and calls sparingly."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import anyio

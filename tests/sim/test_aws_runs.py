@@ -1,7 +1,5 @@
 """Tests of full runs on simulated AWS, with delays, lifecycle hooks, errors and stale responses."""
 
-from __future__ import annotations
-
 import runpy
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that a fresh snapshot precedes each point of no return and that pruning is safe."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

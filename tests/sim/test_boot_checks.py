@@ -1,7 +1,5 @@
 """Plans and runs check the stored state that a host's next boot or etcd's next start uses."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.errors import Refused

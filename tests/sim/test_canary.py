@@ -3,8 +3,6 @@
 test_rollback_after_each_step.py takes every rollback path after each completed step.
 """
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

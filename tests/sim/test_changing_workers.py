@@ -1,7 +1,5 @@
 """Runs in which workers join, are deleted or become unavailable."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

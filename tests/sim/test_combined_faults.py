@@ -1,7 +1,5 @@
 """A rollback restores service when the new version breaks several things at once."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """Tests that false data from one worker, by kubelet or SSH, cannot harm other machines."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """A rollback changes several workers at once, within `max_unavailable`."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Upgrades and rollbacks of containerd, alone and in the same drain as the kubelet."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,8 +1,6 @@
 """Tests that pawl releases the leader election Lease of each controller that it stops, and that no
 leader keeps running while its only API server restarts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import anyio

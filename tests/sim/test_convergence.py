@@ -1,7 +1,5 @@
 """The convergence sweep: from any mix of versions, pawl reaches the state of an ordinary run."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

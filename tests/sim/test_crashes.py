@@ -5,8 +5,6 @@ resumes it each time. A killed process leaves only the cluster, the journal and 
 behind. It does not run any cleanup code.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections import Counter

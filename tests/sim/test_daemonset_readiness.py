@@ -3,8 +3,6 @@
 DaemonSets that were already broken do not block the run.
 """
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The etcd version that a plan gets by default where kubeadm manages etcd."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

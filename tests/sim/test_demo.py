@@ -1,7 +1,5 @@
 """`pawl demo` and `pawl upgrade`, as separate processes that share a simulated cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

@@ -1,7 +1,5 @@
 """Clients move only after their dependencies have stayed Ready for the settle time."""
 
-from __future__ import annotations
-
 from pawl.core.model.settings.pace import Pace
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import POD_START, Deployment

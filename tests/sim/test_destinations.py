@@ -1,7 +1,5 @@
 """The checks before a drain: destinations, copies, storage, load balancers and unfinished work."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

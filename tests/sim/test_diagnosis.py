@@ -1,7 +1,5 @@
 """The diagnosis of incidents that a simulated cluster reproduces from a real one."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

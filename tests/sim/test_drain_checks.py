@@ -1,7 +1,5 @@
 """Every check before a drain gets the same waiting, pausing and acceptance."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from itertools import chain, repeat
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests that drains react to watch events promptly and pause when an invariant is violated."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from functools import partial

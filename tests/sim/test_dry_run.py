@@ -1,7 +1,5 @@
 """Tests that a dry run performs the same steps as a real run, against a simulated cluster."""
 
-from __future__ import annotations
-
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.policy import PolicyConfig

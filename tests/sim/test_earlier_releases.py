@@ -1,7 +1,5 @@
 """This version reports on, aborts and rolls back the saved runs of earlier releases."""
 
-from __future__ import annotations
-
 import json
 import re
 import sqlite3

@@ -1,7 +1,5 @@
 """`pawl rollback --emulate` restores the old behavior of the control plane without a drain."""
 
-from __future__ import annotations
-
 import re
 from math import inf
 from typing import Any

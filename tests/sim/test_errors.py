@@ -3,8 +3,6 @@
 tests/slow/test_error_sweep.py fails every effect of every scenario.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.engine.effects import Effect

@@ -1,7 +1,5 @@
 """Estimates for clusters that are faster or slower than pawl's defaults."""
 
-from __future__ import annotations
-
 import json
 import random
 

@@ -1,7 +1,5 @@
 """Downgrades of etcd to 3.4, and downgrades that replace machines."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

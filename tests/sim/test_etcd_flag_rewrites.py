@@ -1,8 +1,6 @@
 """Tests of etcd flags that pawl rewrites while a member is down: removed flags and the peer
 list."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

@@ -1,7 +1,5 @@
 """Kubespray's etcd cluster for events shares the main cluster's binary."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.app.planning.goal import Goal

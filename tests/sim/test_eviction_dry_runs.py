@@ -1,7 +1,5 @@
 """A denied eviction stops a plan or a run before its first irreversible step."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.app.operator_commands import accept_regressions

@@ -1,7 +1,5 @@
 """A group launches working machines again after its canary has failed."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import anyio

@@ -4,8 +4,6 @@ A case is named LAYOUT-OPERATION-SOURCE-MODE-FAULT-ONSET. A digit after the sour
 hosts with that number. The real fault powers off the third host, or a worker, at the onset.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

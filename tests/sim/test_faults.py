@@ -1,7 +1,5 @@
 """Tests that each fault leaves the cluster safe, is explained, and allows the run to resume."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from pathlib import Path

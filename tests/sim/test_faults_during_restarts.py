@@ -1,7 +1,5 @@
 """Faults that interrupt the restart of a kubeadm control plane node, or its rollback."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import anyio

@@ -1,7 +1,5 @@
 """Tests that a tenant who forges pawl's labels with the current run ID cannot affect the run."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.model.findings import Finding, Severity

@@ -3,8 +3,6 @@
 Each `cluster.session()` is another machine: it shares the journal and nothing else.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

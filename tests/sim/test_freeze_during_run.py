@@ -1,7 +1,5 @@
 """Tests that a run notices a change freeze added during the run and stops at a safe point."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of full upgrades on a simulated cluster that checks its invariants continuously."""
 
-from __future__ import annotations
-
 import os
 
 import anyio

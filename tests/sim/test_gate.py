@@ -3,8 +3,6 @@
 tests/slow/test_gate_sweep.py injects every fault at every action of every scenario.
 """
 
-from __future__ import annotations
-
 import shlex
 from typing import Any
 

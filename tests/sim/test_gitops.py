@@ -1,7 +1,5 @@
 """Tests of GitOps upgrades through pull requests, with real Git and simulated clusters."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

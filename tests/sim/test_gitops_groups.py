@@ -1,7 +1,5 @@
 """The Git workflow for a cluster whose etcd, control plane and workers are machine groups."""
 
-from __future__ import annotations
-
 from itertools import count
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The tests use real Git and simulated clusters.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterator

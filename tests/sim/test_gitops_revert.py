@@ -1,7 +1,5 @@
 """A Git revert of a completed minor upgrade of hosts that are upgraded in place."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 After an intended change, run `make golden` and review the diff before you commit it.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from support.sim.scenarios import GOLDEN, SCENARIOS, run_scenario

@@ -1,7 +1,5 @@
 """Replacements on simulated AWS use every load balancer of a group, and keep its zones balanced."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import anyio

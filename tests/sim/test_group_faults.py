@@ -1,7 +1,5 @@
 """Faults during machine replacements, including those that users of other tools reported."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

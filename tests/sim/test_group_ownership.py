@@ -1,7 +1,5 @@
 """pawl changes only this cluster's groups, and deletes only the intended machines and Nodes."""
 
-from __future__ import annotations
-
 import anyio
 import pytest
 from msgspec.structs import replace

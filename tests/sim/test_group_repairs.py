@@ -1,7 +1,5 @@
 """A run that stops with a surplus machine, while another API server is down, has a way out."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

@@ -1,7 +1,5 @@
 """Rollbacks of a completed minor upgrade of machine groups."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

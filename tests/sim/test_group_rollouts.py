@@ -1,7 +1,5 @@
 """Upgrades that replace the machines of groups, including interrupted ones."""
 
-from __future__ import annotations
-
 import itertools
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Tests with a load balancer that only polls /readyz and cannot be drained by pawl."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

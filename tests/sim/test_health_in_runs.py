@@ -1,7 +1,5 @@
 """Every part of a run uses the same definition of health."""
 
-from __future__ import annotations
-
 import pytest
 
 from support.sim.drill import API, CONTROL_PLANE, Drill

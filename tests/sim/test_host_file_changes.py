@@ -1,7 +1,5 @@
 """A plan announces the files that its steps change on the hosts."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.model.facts import edits, kubeadm_flags

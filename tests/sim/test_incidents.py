@@ -1,7 +1,5 @@
 """The report of a simulated run starts with its incidents and ends with the remaining tasks."""
 
-from __future__ import annotations
-
 import html as markup
 import re
 

@@ -1,7 +1,5 @@
 """After a run, kubeadm-config and the package sources describe the cluster's versions."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.app.planning.goal import Goal

@@ -1,7 +1,5 @@
 """The parts of `kubeadm upgrade` that pawl performs itself: images, CoreDNS and kubeadm-config."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of kubeadm clusters, whose control plane runs as static pods on its own nodes."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

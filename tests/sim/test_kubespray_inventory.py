@@ -1,7 +1,5 @@
 """Wherever a run or its rollback stops, no playbook would install an older etcd minor version."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ A kubelet can take 20 seconds to restart the static pods, so a resumed run finds
 server that is ready and is about to stop.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """Runs with an ingress whose Service has `externalTrafficPolicy: Local` (metallb/metallb#2274)."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION

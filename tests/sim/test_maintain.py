@@ -1,7 +1,5 @@
 """`pawl maintain`: reboots, certificate renewal and defragmentation without a version change."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

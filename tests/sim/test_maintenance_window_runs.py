@@ -1,7 +1,5 @@
 """Tests that runs start, stop and resume according to the cluster's maintenance windows."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests that metric checks stop a rolling upgrade only for regressions on upgraded nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import pairwise
 from math import inf

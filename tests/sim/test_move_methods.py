@@ -1,7 +1,5 @@
 """Tests that a drain moves pods with the planned method, and causes no unannounced downtime."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 

@@ -4,8 +4,6 @@
 The tests define such a kind and execute it in a full run.
 """
 
-from __future__ import annotations
-
 import ast
 from collections import Counter
 from collections.abc import Iterator

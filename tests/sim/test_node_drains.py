@@ -1,7 +1,5 @@
 """Tests of node drains: dependency order, pace, and incomplete workload data."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import math

@@ -1,7 +1,5 @@
 """Hooks and reboots share the drain of a node's upgrade."""
 
-from __future__ import annotations
-
 from itertools import groupby
 
 import pytest

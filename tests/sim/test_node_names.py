@@ -1,7 +1,5 @@
 """Tests of nodes whose names differ from their hosts' names, as is common on cloud providers."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.simulator.cluster import SimCluster

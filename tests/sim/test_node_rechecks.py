@@ -1,7 +1,5 @@
 """The checks immediately before a node is restarted or deleted, and autoscaler protection."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Plans for selected nodes (`--node`), and plans that need an approval for each node."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.errors import Refused

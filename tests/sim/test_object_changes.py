@@ -1,7 +1,5 @@
 """Changes to kubeadm's objects in the plan, during staging, and in the verdict."""
 
-from __future__ import annotations
-
 import re
 
 from pawl.core.model.changes import ObjectUpdate, UnannouncedChange

@@ -1,7 +1,5 @@
 """Upgrades of kubeadm clusters from 1.24 on."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.actions import SyncKubeadmConfig, UpgradeAddOns

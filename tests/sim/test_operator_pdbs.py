@@ -1,7 +1,5 @@
 """Runs on clusters with PDBs that an operator opens during the drain."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

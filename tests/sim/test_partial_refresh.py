@@ -1,7 +1,5 @@
 """The simulator keeps stale data where a real cluster does, so a step that omits a part fails."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.ports.observer import ALL_PARTS, StatePart

@@ -1,7 +1,5 @@
 """Tests of kubeadm clusters that were changed outside pawl, and of the final verification."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 

@@ -1,7 +1,5 @@
 """Runs during which a network fault affects other control plane hosts."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.engine.effects import Effect

@@ -1,7 +1,5 @@
 """A plan names every release on its path, and `pawl artifact images` lists their images."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.errors import PawlError

@@ -1,7 +1,5 @@
 """Tests of the pod network check in full runs."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.app.operator_commands import accept_regressions

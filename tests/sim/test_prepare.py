@@ -1,7 +1,5 @@
 """`pawl run --prepare` stages everything that a plan needs, and changes nothing else."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

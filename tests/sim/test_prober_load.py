@@ -1,7 +1,5 @@
 """A run sets the prober's load according to what it is doing."""
 
-from __future__ import annotations
-
 from itertools import groupby
 
 import anyio

@@ -1,7 +1,5 @@
 """kube-proxy follows the concurrency of its pool, after a canary."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

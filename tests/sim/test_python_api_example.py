@@ -1,7 +1,5 @@
 """Runs the example in docs/reference/python.md, unmodified, against the simulator."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

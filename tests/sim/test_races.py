@@ -1,7 +1,5 @@
 """Tests of races: operator commands during a run, parallel drains, and stale observations."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from types import SimpleNamespace

@@ -4,8 +4,6 @@ docs/how-to/repair.md lists the states that need a manual repair, with their rea
 tested in tests/safety.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Sequence
 from itertools import product

@@ -1,7 +1,5 @@
 """Secrets stay out of the journal, the plan's text and the runbook. All of them are made up."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

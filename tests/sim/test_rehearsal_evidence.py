@@ -3,8 +3,6 @@
 The sandbox is replaced with one that records its input and returns a prepared result.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

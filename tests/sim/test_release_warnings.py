@@ -1,7 +1,5 @@
 """A plan reports the known problems of each release that it installs."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

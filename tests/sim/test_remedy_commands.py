@@ -4,8 +4,6 @@ A case creates the state, takes the command from pawl's output, and runs it as p
 addition is `--yes`, which stands for the operator's confirmation.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Tests that a report reads the SQLite journal in the thread that opened it."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

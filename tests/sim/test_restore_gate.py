@@ -1,7 +1,5 @@
 """A fault inside any command of an etcd restore never leads to an unsafe stop or data change."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import count
 from pathlib import Path

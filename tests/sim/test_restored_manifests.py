@@ -1,7 +1,5 @@
 """A run repeats a finalized node's steps if another tool restores any of its old manifests."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.rules.invariants import violations

@@ -3,8 +3,6 @@
 test_rollback_after_each_step.py covers rollbacks after each completed step.
 """
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Rolls completed upgrades back to the previous minor version, without a snapshot restore."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from typing import Any

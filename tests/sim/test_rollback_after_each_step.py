@@ -1,7 +1,5 @@
 """Tests every rollback path after every step of a plan and checks the resulting versions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Callable
 from typing import Any

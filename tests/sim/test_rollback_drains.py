@@ -1,7 +1,5 @@
 """A rollback does not take down the applications that have survived the upgrade."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

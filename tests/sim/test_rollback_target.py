@@ -1,7 +1,5 @@
 """A rollback reverts the change that the operator means, and only that change."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

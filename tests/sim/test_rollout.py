@@ -1,7 +1,5 @@
 """Several nodes at a time: ramp-up, zones, spare capacity, and crashes."""
 
-from __future__ import annotations
-
 import anyio
 import pytest
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 The tests count executed lines and requests. bench/scale.py measures time.
 """
 
-from __future__ import annotations
-
 import gc
 import random
 import sys

@@ -1,7 +1,5 @@
 """A rollback chooses the right target although other tools or other runs changed the cluster."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Workstations with separate journals see each other's runs and rollbacks."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 from typing import Any
 

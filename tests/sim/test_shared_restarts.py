@@ -1,7 +1,5 @@
 """Tests of stacked etcd members that are upgraded while their API servers are stopped."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """The simulator reproduces the effects of a broken control plane."""
 
-from __future__ import annotations
-
 from pawl.simulator.kubernetes.pods import Deployment
 from support.sim.drill import API, CONTROL_PLANE, Drill
 from support.sim.harness import virtual

@@ -1,7 +1,5 @@
 """Clusters in which the pods of a node cannot run on any other node."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.errors import Refused

@@ -1,7 +1,5 @@
 """A worker that is down during a rollback gets no pods until it has been rolled back too."""
 
-from __future__ import annotations
-
 from support.sim.drill import Drill
 from support.sim.harness import virtual
 from support.sim.settings import OLD

@@ -1,7 +1,5 @@
 """After the drains, replicas are spread as before, or the report gives the reason."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

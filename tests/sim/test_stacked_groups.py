@@ -1,7 +1,5 @@
 """A kubeadm control plane in a machine group, whose machines add their own etcd members."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The files that a plan stages on each host, when it does so, and when they are removed."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A certificate that breaks during a run stops the run before its host is changed."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.plan import Target

@@ -1,7 +1,5 @@
 """Tests that steps run in plan order despite elections, crashes, resumes and deleted binaries."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Callable

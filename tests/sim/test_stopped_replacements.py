@@ -1,7 +1,5 @@
 """A machine replacement that stops leaves the old nodes in service."""
 
-from __future__ import annotations
-
 import anyio
 import pytest
 from msgspec.structs import replace

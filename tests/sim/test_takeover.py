@@ -3,8 +3,6 @@
 In every case, stopped components are restarted and no second machine goes down.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Plans, rollbacks and runs use the results of the Terraform checks."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.app.planning.goal import Goal

@@ -4,8 +4,6 @@ Each method must move every pod, cause no unannounced loss of availability, and 
 the process crashes at any point.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that transient faults neither fail a run nor lead pawl to wrong conclusions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

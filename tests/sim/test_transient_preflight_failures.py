@@ -1,7 +1,5 @@
 """Tests that transient problems at the start of a run do not fail the run."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.settings.pace import Pace

@@ -1,7 +1,5 @@
 """Two control planes with stacked etcd: each restart of a member causes announced downtime."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Plans for minors that the release data does not cover, and workers with other data."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests of the use cases as the web UI and Python callers invoke them, on a simulated cluster."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import anyio

@@ -1,7 +1,5 @@
 """Every command reports the same verdict, and that of a rollback states whether it helped."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """A run reports what it waits for, explains failed starts, and leaves logs for a support bundle."""
 
-from __future__ import annotations
-
 import io
 import json
 import tarfile

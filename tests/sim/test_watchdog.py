@@ -1,7 +1,5 @@
 """Hosts return to service without pawl, and pawl copes with that when it returns."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

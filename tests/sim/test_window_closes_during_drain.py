@@ -1,7 +1,5 @@
 """Tests a maintenance window that closes while a drain is moving a single Redis pod."""
 
-from __future__ import annotations
-
 import json
 
 from pawl.simulator.kubernetes.pods import Deployment

@@ -1,7 +1,5 @@
 """Planning, resuming and rolling back in a cluster where pawl cannot log in to any machine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

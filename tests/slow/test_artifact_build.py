@@ -3,8 +3,6 @@
 Takes about two minutes on two cores with empty caches. Requires only Go and a Go module proxy.
 """
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Ordinary application changes never pause a simulated upgrade."""
 
-from __future__ import annotations
-
 import pytest
 
 from support.sim.churn import assert_churn_causes_no_pause

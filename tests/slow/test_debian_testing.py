@@ -1,7 +1,5 @@
 """The tests of the host scripts, repeated with the newest system tools and their replacements."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Build the sdist and the wheel, and use the wheel as a user would, outside the checkout."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

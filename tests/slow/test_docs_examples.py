@@ -5,8 +5,6 @@ output of the last command, apart from times, digests, line breaks and the parts
 The answers to prompts are taken from that block too.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """The documentation site builds in strict mode, which rejects broken links and unlisted pages."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

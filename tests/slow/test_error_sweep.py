@@ -1,7 +1,5 @@
 """A permanent error at any effect leaves nothing out of service, or pawl lists what is."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 import pytest

@@ -1,7 +1,5 @@
 """No fault at any destructive action of any layout or driver violates a safety property."""
 
-from __future__ import annotations
-
 import pytest
 
 from support.sim.gate_sweep import SCENARIOS, sweep

@@ -3,8 +3,6 @@
 Each test continues with the cluster of the previous one.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

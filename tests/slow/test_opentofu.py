@@ -1,7 +1,5 @@
 """Tests the Terraform driver with a real OpenTofu binary."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -3,8 +3,6 @@
 The numbers refer to issues in github.com/kubernetes/kubernetes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ small Go binaries. Takes about a minute on two cores, plus two minutes the first
 Kubernetes API packages are compiled.
 """
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """The rollback readiness checks and the rehearsal each find what real old binaries lose."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,8 +1,6 @@
 """Plan and run, in the simulator, every upgrade that docs/reference/support.md lists as
 "simulated"."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

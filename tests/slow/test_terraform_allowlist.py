@@ -1,7 +1,5 @@
 """The Terraform policy against plans that the real Terraform core makes for edited modules."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -3,8 +3,6 @@
 A new core version may format plans differently, but pawl's verdicts must not change.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

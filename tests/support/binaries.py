@@ -1,7 +1,5 @@
 """Provides real binaries from the artifact cache to the conformance tests, without downloading."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

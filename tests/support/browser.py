@@ -1,7 +1,5 @@
 """Controls Debian's headless Chromium through the W3C WebDriver protocol."""
 
-from __future__ import annotations
-
 import base64
 import re
 import shutil

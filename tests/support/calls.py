@@ -1,7 +1,5 @@
 """Finds the functions and classes that Python code uses, for tests that sweep pawl's source."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 The README in that directory explains how to add a case.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from dataclasses import dataclass

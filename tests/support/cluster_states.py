@@ -4,8 +4,6 @@ Derive other states from it with `msgspec.structs.replace`, or by projecting ste
 `pawl.core.rules.invariants`.
 """
 
-from __future__ import annotations
-
 from pawl.core.model.facts.cluster import (
     ApiServer,
     BalancerMember,

@@ -1,7 +1,5 @@
 """Computes a plan from a cluster state, with only the inputs and lookups that a test provides."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pawl.app.planning.goal import Goal

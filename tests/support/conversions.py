@@ -1,7 +1,5 @@
 """Compares lint findings with upstream's result for whether an API conversion changes an object."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from typing import Any

@@ -3,8 +3,6 @@
 The packages contain the fake binaries from `support.fake_releases`.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

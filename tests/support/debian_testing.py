@@ -4,8 +4,6 @@ Commands in it get the newest dpkg, apt, rpm and containerd, Rust coreutils and 
 Ubuntu, and bash as `sh` as on Red Hat systems.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 import subprocess

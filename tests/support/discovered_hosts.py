@@ -1,7 +1,5 @@
 """Builds the host facts that cluster discovery reads, for several cluster layouts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

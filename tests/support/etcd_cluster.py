@@ -1,7 +1,5 @@
 """Runs a real three-member etcd cluster on loopback."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs a real etcd cluster whose peer traffic passes through proxies that can hold it back."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A fake API server that serves TLS on loopback, responds by path and records its requests."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket
@@ -75,7 +73,7 @@ class FakeApi:
                 head = f"HTTP/1.1 {status} X\r\nContent-Length: {len(data)}\r\n\r\n"
                 writer.write(head.encode() + data)
                 await writer.drain()
-        except (ConnectionError, asyncio.CancelledError):
+        except ConnectionError, asyncio.CancelledError:
             pass
         finally:
             writer.close()

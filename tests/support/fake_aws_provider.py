@@ -11,8 +11,6 @@ Creating a resource of the type in $HANGS blocks forever, and creating one of th
 fails.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

@@ -9,8 +9,6 @@ Tests control the fake with files next to `crictl`. "build" changes the build of
 images that the host has.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pawl.core.model.settings.access import SshConfig

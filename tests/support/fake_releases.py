@@ -4,8 +4,6 @@ The fakes are real shell scripts and a real HTTP server on loopback rather than 
 under test runs end to end.
 """
 
-from __future__ import annotations
-
 import hashlib
 import http.server
 import io

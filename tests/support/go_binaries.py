@@ -1,7 +1,5 @@
 """Builds minimal ELF files that contain Go build information in the Go linker's format."""
 
-from __future__ import annotations
-
 import struct
 
 MAGIC = b"\xff Go buildinf:"

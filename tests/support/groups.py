@@ -1,7 +1,5 @@
 """Variants of test targets and cluster states in which machines are replaced."""
 
-from __future__ import annotations
-
 from msgspec.structs import asdict, replace
 
 from pawl.core.model.facts.cluster import ClusterState

@@ -1,7 +1,5 @@
 """Runs a real HAProxy in front of a stub API server, with its admin socket behind a real sshd."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

@@ -1,7 +1,5 @@
 """The settings of the CIS benchmarks and the STIGs for Linux that restrict pawl's commands."""
 
-from __future__ import annotations
-
 UMASK = "Defaults umask=0077\n"
 """A line for /etc/sudoers."""
 MOUNTS = """\

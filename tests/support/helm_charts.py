@@ -1,7 +1,5 @@
 """Builds the files of small Helm charts."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

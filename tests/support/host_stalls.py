@@ -4,8 +4,6 @@ A stall never makes a test pass. If the host stalled during every failed test, p
 code 75, and tools/check repeats the module once, on new labs.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -5,8 +5,6 @@ contain the text: annotation values, images, arguments, environment variables, r
 ConfigMaps and Services, and conditions. Add new fields in `objects`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any

@@ -5,8 +5,6 @@
 Hypothesis. Add new kinds here, so that every such test covers them.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """Runs a real kube-apiserver and a real etcd, without any other cluster components."""
 
-from __future__ import annotations
-
 import ssl
 import subprocess
 import time
@@ -158,7 +156,7 @@ def api_server(
                     f"https://127.0.0.1:{secure}/readyz", context=context, timeout=2
                 )
                 break
-            except (urllib.error.URLError, OSError):
+            except urllib.error.URLError, OSError:
                 log = (d / "apiserver.log").read_text()[-2000:]
                 assert processes[1].poll() is None, log
                 assert time.monotonic() < end, log

@@ -1,7 +1,5 @@
 """A host on which the real kubeadm runs through sshd and the guard, against a real API server."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import AsyncIterator

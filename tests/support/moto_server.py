@@ -4,8 +4,6 @@ moto stores the requested changes but does not simulate delays. It verifies that
 well-formed, and `lab.immutable.documented` adds short pages and the limits of a group.
 """
 
-from __future__ import annotations
-
 import os
 from base64 import b64encode
 from collections.abc import Iterator

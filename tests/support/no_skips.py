@@ -1,16 +1,11 @@
 """A pytest plugin for CI that fails every skipped test, for example if a binary is missing."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
-from typing import TypeVar
 
 import pytest
 
-Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 
-
-def _fail_if_skipped(report: Report) -> Report:
+def _fail_if_skipped[Report: (pytest.TestReport, pytest.CollectReport)](report: Report) -> Report:
     if report.skipped and isinstance(report.longrepr, tuple):  # An xfail has a traceback instead.
         path, line, reason = report.longrepr
         report.outcome = "failed"

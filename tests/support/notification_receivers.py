@@ -1,7 +1,5 @@
 """Runs an SMTP server (STARTTLS, AUTH) and an HTTPS receiver on loopback for notifier tests."""
 
-from __future__ import annotations
-
 import base64
 import json
 import socketserver
@@ -50,7 +48,7 @@ def smtp(crt: Path, key: Path, *, implicit: bool = False) -> Iterator[Mailbox]:
                     self._tls()
                 self._reply("220 test ESMTP")
                 self._handle_commands()
-            except (ssl.SSLError, OSError):
+            except ssl.SSLError, OSError:
                 return
 
         def _tls(self) -> None:

@@ -1,7 +1,5 @@
 """Creates a temporary CA and loopback certificates that real binaries accept."""
 
-from __future__ import annotations
-
 import base64
 import datetime
 import ipaddress

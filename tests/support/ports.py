@@ -6,8 +6,6 @@ connection could take it. This module therefore picks ports below the kernel's e
 socket.
 """
 
-from __future__ import annotations
-
 import random
 import socket
 from contextlib import suppress

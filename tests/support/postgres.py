@@ -1,7 +1,5 @@
 """Runs a dedicated PostgreSQL server on loopback for tests and benchmarks."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

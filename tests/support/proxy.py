@@ -1,7 +1,5 @@
 """HTTP and SOCKS proxies on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

@@ -1,7 +1,5 @@
 """Rehearsal results for tests of the code that stores, enforces and displays them."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.engine.run_journal import APPROVALS

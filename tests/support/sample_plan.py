@@ -1,7 +1,5 @@
 """A plan that upgrades etcd and Kubernetes on a healthy cluster."""
 
-from __future__ import annotations
-
 from pawl.core.drain.planning.forecast import DrainForecast
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.model.findings import Severity

@@ -1,7 +1,5 @@
 """Splits an exhaustive test: `make test` runs a sample, and the `sweeps` shard runs the rest."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import pytest

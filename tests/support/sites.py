@@ -1,7 +1,5 @@
 """Builds on-disk clusters for `pawl serve` tests, with cluster journals in any state."""
 
-from __future__ import annotations
-
 import json
 import lzma
 import os

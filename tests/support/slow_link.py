@@ -1,7 +1,5 @@
 """A loopback TCP proxy that imitates a link with high latency."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

@@ -4,8 +4,6 @@ A source cluster is a real control plane with simulated kubelets. It runs in the
 sandbox, as the program `python -m support.source_cluster`, which prints the snapshot.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import os

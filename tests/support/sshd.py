@@ -4,8 +4,6 @@ sshd runs in a private mount namespace with its own /etc/passwd and /etc/sudoers
 user log in and use sudo without changing the host's accounts.
 """
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

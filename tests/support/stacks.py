@@ -1,7 +1,5 @@
 """CloudFormation stacks with Auto Scaling groups, in the lab's emulator and moto."""
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

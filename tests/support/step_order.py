@@ -1,7 +1,5 @@
 """Checks a run's journal for steps that ran out of order or failed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pawl.core.model.events import AnyEvent, EffectIntended, StepDone, StepFailed, StepStarted

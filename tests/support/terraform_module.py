@@ -1,7 +1,5 @@
 """Runs the Terraform driver with a real Terraform core and the fake AWS provider."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -8,8 +8,6 @@ Each case modifies the module or its environment, and then requests the replacem
 etcd 3.5.4. The plans have no `-target`, so that the policy sees every change.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

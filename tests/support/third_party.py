@@ -1,7 +1,5 @@
 """Downloads and caches the third-party software that tests run."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

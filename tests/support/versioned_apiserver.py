@@ -1,7 +1,5 @@
 """Runs a real kube-apiserver of any release, with a dedicated etcd and all APIs enabled."""
 
-from __future__ import annotations
-
 import ssl
 import subprocess
 import time

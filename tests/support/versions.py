@@ -5,8 +5,6 @@ build. Otherwise, and with PAWL_TEST_NEWEST=1 (which most shards set), it is `NE
 releases have their own shards (`RECENT_UPGRADES` in lab/versions.py).
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 

@@ -1,7 +1,5 @@
 """Builds scripted list and watch responses for the fake API server."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

@@ -4,8 +4,6 @@ The manifests only need controllers. Their pods are added, and so are nodes if t
 none. Those nodes have the labels that the pods require and enough capacity for every pod twice.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """No module of pawl or the lab imports itself, directly or through other modules."""
 
-from __future__ import annotations
-
 from graphlib import CycleError, TopologicalSorter
 
 import grimp

@@ -1,7 +1,5 @@
 """Only the client address and a trusted proxy's headers determine who can view, approve and run."""
 
-from __future__ import annotations
-
 import pytest
 from starlette.datastructures import Headers
 

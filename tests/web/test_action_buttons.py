@@ -1,7 +1,5 @@
 """The web UI describes what each action starts, and when."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import get_args

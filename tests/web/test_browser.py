@@ -3,8 +3,6 @@
 `make pictures` saves the screenshots from these tests for the documentation.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -4,8 +4,6 @@ Each page is also checked for accessibility and at the width of a phone. To keep
 set SCREENSHOTS to a directory.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

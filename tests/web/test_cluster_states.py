@@ -1,7 +1,5 @@
 """The states that depend on what a run has left, on previews, and on the process of a plan."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Creating a newer plan does not displace the plan that is already approved."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the web UI's pages and actions through HTTP requests, with journals on disk."""
 
-from __future__ import annotations
-
 import re
 import resource
 import socket

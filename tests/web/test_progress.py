@@ -1,7 +1,5 @@
 """The web UI shows Kubernetes versions, the progress of each node, and readable messages."""
 
-from __future__ import annotations
-
 import re
 import time
 from pathlib import Path

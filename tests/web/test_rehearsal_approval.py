@@ -1,7 +1,5 @@
 """Every place that approves a plan shows its rehearsal and enforces `policy.require_rehearsal`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import anyio

@@ -1,7 +1,5 @@
 """Renaming a cluster while its journal contains an unfinished run."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from shutil import copytree
 

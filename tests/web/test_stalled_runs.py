@@ -1,7 +1,5 @@
 """The web UI reports runs and plans that should be active but have no runner."""
 
-from __future__ import annotations
-
 import socket
 import time
 from pathlib import Path

@@ -4,8 +4,6 @@ The operations start real pawl processes on a simulated cluster. The model knows
 operator has asked for, which processes are alive, who holds the lock, and what the hosts run.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import re

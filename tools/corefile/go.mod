@@ -1,6 +1,6 @@
 module pawl/tools/corefile
 
-go 1.22
+go 1.27
 
 require github.com/coredns/corefile-migration v1.0.36
 

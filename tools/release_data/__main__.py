@@ -12,8 +12,6 @@ Most stages read sources from the Go module cache (about 200 MB per minor). `bui
 committed extracts. `check` derives a minor again and compares the result.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time
@@ -152,7 +150,7 @@ def check(minors: list[int]) -> int:
 if __name__ == "__main__":
     try:
         sys.exit(main(sys.argv[1:]))
-    except (KeyError, IndexError):
+    except KeyError, IndexError:
         raise  # A bug needs its traceback, unlike a missing module or curated row.
     except (LookupError, Unreachable) as error:
         sys.exit(f"error: {error}")

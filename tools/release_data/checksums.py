@@ -6,8 +6,6 @@ which Go's checksum database authenticates. `curated/checksums.json` adds etcd's
 newest minor version, which no module covers.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import zipfile

@@ -5,8 +5,6 @@ API server. It is compiled against the modules of one minor version, which takes
 first time and about a second with a warm Go build cache.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import json

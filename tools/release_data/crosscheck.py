@@ -4,8 +4,6 @@ An old and the newest release of that package cover 1.11 and later. Only their d
 committed as `extracts/validate.json`, which maps each kind to the minor versions that define it.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -4,8 +4,6 @@ Extracts are committed, so that the tables can be built offline and a new extrac
 with them byte for byte.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Build and run the Go source analyzer in `goread/`, which needs only the standard library."""
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import json

@@ -4,8 +4,6 @@
 reconstructs the exact schema of one minor version, for comparison with a new extraction.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from .extract import EXTRACTS, load_spans

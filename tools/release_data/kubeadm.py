@@ -3,8 +3,6 @@
 The result is a Python module, because `pawl.core.model` cannot import the release data.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Assign the version of the release data."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 

@@ -5,8 +5,6 @@ gates. `extracts/field_gates.json` maps each minor to "definition.field" -> gate
 `curated/new_fields.json` adds the facts that exist only in the API server's code.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

@@ -5,8 +5,6 @@ that have a rule in `pawl.check.changelog.decisions`. `pawl check changelog` rea
 files.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

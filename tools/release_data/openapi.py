@@ -1,7 +1,5 @@
 """Read the kinds, resources and fields from a release's OpenAPI document."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ A note such as "Fixes a 1.27.14 regression" in 1.27.15 gives the range of affect
 names no patch release of its own minor version, the range starts at that version's first release.
 """
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Iterable

@@ -8,8 +8,6 @@ on the 28th of the month. This matches the published dates for 1.19 to 1.33. Sup
 versions ended with their last patch.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

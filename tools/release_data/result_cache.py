@@ -4,8 +4,6 @@ The source of a module version never changes, so each result is keyed by a hash 
 analyzer's source, the Go version, the module versions and the query.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import json

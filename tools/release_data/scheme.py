@@ -6,8 +6,6 @@ each version in `pkg/apis/GROUP/install`. List and option types are omitted, bec
 stored.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -5,8 +5,6 @@ version, and old fields that the conversion ignores but strict validation of the
 rejects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from .openapi import Schema, target

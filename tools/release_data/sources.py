@@ -6,8 +6,6 @@ mirrors lack individual tags. In these cases, the next available patch is used a
 extract.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import os
@@ -139,6 +137,6 @@ def released(name: str, version: str) -> str:
     """Return a module version's commit date in UTC, such as "2026-08-19", or "" if unknown."""
     try:
         info = json.loads(go("list", "-m", "-json", f"{name}@{version}"))
-    except (LookupError, json.JSONDecodeError):
+    except LookupError, json.JSONDecodeError:
         return ""
     return str(info.get("Time", ""))[:10]

@@ -5,8 +5,6 @@ source, or two schema sets), the release's actual behavior wins and the conflict
 `disagreements.json`.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Regenerate the release data with one command."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Download the checksums that are not yet in any Go module from the upstream release sites."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any

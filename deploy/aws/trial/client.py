@@ -1,7 +1,5 @@
 """A Kubernetes client that shares no code with pawl, and detects failed and lost writes."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """Create a small cluster in your AWS account, upgrade it, roll it back, and delete it."""
 
-from __future__ import annotations
-
 import argparse
 import re
 import signal
@@ -75,7 +73,7 @@ def run(stack: Stack, directory: Path, version: str, use: Callable[[Results], No
 def _is_confirmed() -> bool:
     try:
         return sys.stdin.isatty() and input("Continue? [y/N] ").strip().lower() in ("y", "yes")
-    except (EOFError, KeyboardInterrupt):
+    except EOFError, KeyboardInterrupt:
         return False
 
 

@@ -1,7 +1,5 @@
 """The keys and certificates of a trial's cluster, which are files in its directory."""
 
-from __future__ import annotations
-
 import datetime
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The results of a trial's stages."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

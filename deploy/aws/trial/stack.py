@@ -1,7 +1,5 @@
 """Create and delete the CloudFormation stack of a trial."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import time

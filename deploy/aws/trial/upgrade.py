@@ -1,7 +1,5 @@
 """Upgrade and roll back a trial's cluster with pawl's command line, as an operator would."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

@@ -4,8 +4,6 @@ An operation takes effect in the background. To be deterministic, it is reported
 once, and ends at the next request for its status.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 import time

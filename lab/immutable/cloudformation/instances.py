@@ -4,8 +4,6 @@ The user data is a shell script that does not run here. A machine takes its role
 the script's variables, and then boots the lab's own image.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from base64 import b64decode

@@ -1,7 +1,5 @@
 """Creates, updates and deletes the resources of a stack in moto."""
 
-from __future__ import annotations
-
 import secrets
 from base64 import b64decode
 from dataclasses import dataclass, field

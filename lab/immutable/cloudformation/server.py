@@ -1,7 +1,5 @@
 """Serves the emulator on loopback, with moto's implementation of the Query protocol."""
 
-from __future__ import annotations
-
 import threading
 from typing import Any
 from xml.sax.saxutils import escape

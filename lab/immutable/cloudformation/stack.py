@@ -4,8 +4,6 @@ The form of a change follows the User Guide, "Example change sets", and `Resourc
 the API Reference.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 from functools import partial

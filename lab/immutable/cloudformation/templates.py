@@ -1,7 +1,5 @@
 """Parses a CloudFormation template, and evaluates its intrinsic functions."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode
 from collections.abc import Callable

@@ -5,8 +5,6 @@ abstract interfaces, never their implementations.
 `pawl.simulator.cluster.SimSession` implements it for the simulator.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Dry-run a plan against a simulated copy of the cluster and list the changes it would make."""
 
-from __future__ import annotations
-
 import anyio.to_thread
 import msgspec
 
@@ -13,6 +11,7 @@ from pawl.core.model.events import RunEnded
 from pawl.core.model.run_state import RunState
 from pawl.core.model.similar_findings import merge_unread
 from pawl.simulator.world import Change
+lazy from pawl.simulator import dry_run
 
 
 class DryRunResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -31,8 +30,6 @@ async def simulate_run(cluster: ClusterPorts, reference: str = "") -> DryRunResu
     Raises:
         Unreachable: The dry run failed and part of the cluster state could not be read.
     """
-    from pawl.simulator import dry_run
-
     plan, _ = select_run(cluster.journal, reference, cluster.clock.now())
     state = await cluster.observer.observe()
     unread = exclusion(plan, RunState(), state, cluster.config.policy).apply(state).unread

@@ -4,10 +4,7 @@ Each command is written to the journal, which the runner process reads on its ne
 therefore work from another terminal, from the web UI, and after a crash.
 """
 
-from __future__ import annotations
-
 from itertools import dropwhile
-from typing import TYPE_CHECKING
 
 from pawl.app.runs.launch import has_live_runner
 from pawl.app.runs.selection import load_plan, require_same_cluster, require_unfinished
@@ -28,11 +25,9 @@ from pawl.core.model.plan import Plan
 from pawl.core.model.rehearsal import ACCEPT_FAILURE, Verdict
 from pawl.core.model.run_state import APPLICATION_HEALTH, ENDED, GATES, RunState
 from pawl.core.scheduling.scheduling import OVERRIDE_APPROVAL
-
-if TYPE_CHECKING:  # importing these at runtime would load the whole upgrade engine
-    from pawl.app.cluster import Cluster
-    from pawl.app.reporting.report import PromotionBlocker
-    from pawl.core.engine.cluster_ports import ClusterPorts
+lazy from pawl.app.cluster import Cluster
+lazy from pawl.app.reporting.report import PromotionBlocker
+lazy from pawl.core.engine.cluster_ports import ClusterPorts
 
 
 def approve(

@@ -1,7 +1,5 @@
 """Stage the binaries and images of a plan ahead of its run."""
 
-from __future__ import annotations
-
 from anyio.abc import TaskGroup
 from msgspec.structs import replace
 

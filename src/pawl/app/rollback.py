@@ -1,7 +1,5 @@
 """Execute a rollback plan, at the request of an operator or after failed metric checks."""
 
-from __future__ import annotations
-
 from itertools import takewhile
 
 import msgspec

@@ -1,7 +1,5 @@
 """Choose the target of a rollback, and plan it without running it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import islice
 

@@ -1,7 +1,5 @@
 """Run an approved plan, resume a paused run, or abort a run."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 

@@ -5,20 +5,21 @@ imported and connected on first use, so `pawl runs` opens no SSH connection and 
 does not import the SSH library. Leaving the context closes all open connections.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from pawl.app.session.complete import Session
 from pawl.app.session.journal_fallback import JournalFallback
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.settings.config import Config
-
-T = TypeVar("T")
+lazy from pawl.app.simulated.simulation import SimulatedSession
+lazy from pawl.core.adapters.config import find_config, load_config
+lazy from pawl.core.adapters.config.essentials import load_essential_config
+lazy from pawl.core.adapters.config.schedule_file import ScheduleFile
+lazy from pawl.simulator.virtual import run_virtual
 
 
 @asynccontextmanager
@@ -41,9 +42,6 @@ async def open_session(
     Raises:
         ConfigError: The configuration is invalid. The error lists every problem.
     """
-    from pawl.core.adapters.config import find_config, load_config
-    from pawl.core.adapters.config.schedule_file import ScheduleFile
-
     found = find_config(path)
     config = (load or load_config)(found, offline=offline)
     async with AsyncExitStack() as stack:
@@ -51,22 +49,15 @@ async def open_session(
         if config.simulator is None:
             yield Session(config, found, stack, files, fallback)
         else:
-            from pawl.app.simulated.simulation import SimulatedSession
-
             yield SimulatedSession(config, found, stack, files, fallback)
 
 
-def run_in_loop(main: Coroutine[Any, Any, T], path: Path | str | None = None) -> T:
+def run_in_loop[T](main: Coroutine[Any, Any, T], path: Path | str | None = None) -> T:
     """Run a coroutine like `asyncio.run`, in virtual time if pawl.yaml selects the simulator."""
-    from pawl.core.adapters.config import find_config
-    from pawl.core.adapters.config.essentials import load_essential_config
-
     try:
         simulator = load_essential_config(find_config(path), offline=True).simulator
     except ConfigError:  # the coroutine reports this if it needs the file
         simulator = None
     if simulator is None:
         return asyncio.run(main)
-    from pawl.simulator.virtual import run_virtual
-
     return run_virtual(main, simulator.speed)

@@ -1,7 +1,5 @@
 """Build the notifications of `pawl check scan --notify`: one per owner and channel."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections import defaultdict

@@ -4,8 +4,6 @@ An object's owner is taken from its annotations or labels (`pawl.dev/owner`, `ow
 from the last matching rule in the file, and finally from its namespace.
 """
 
-from __future__ import annotations
-
 import fnmatch
 
 import msgspec

@@ -11,8 +11,6 @@ YYYY-MM-DD in UTC. Dates of unreleased minor versions are estimated from the rec
 and are always marked as expected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from datetime import date, datetime, timedelta
 from itertools import takewhile

@@ -4,8 +4,6 @@ Subcommands are registered by import path and loaded on demand, so that one comm
 the libraries of another.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path
@@ -13,10 +11,10 @@ from typing import get_args
 
 from cyclopts import App, ArgumentCollection, Group, Parameter
 
-from pawl import __version__
 from pawl.cli.command_list import COMMANDS, GROUPS, INTRO, NOTES
 from pawl.cli.options import format_default
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.pawl_version import __version__
 from pawl.output import suggested, terminal
 
 HUMAN_READABLE_FORMATS = ("table", "text", "md", "markdown")

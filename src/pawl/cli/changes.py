@@ -1,7 +1,5 @@
 """The sentence with which a command that ends early reports its own changes."""
 
-from __future__ import annotations
-
 from pawl.core.model.actions import BackupEtcd
 from pawl.core.model.plan import Plan
 from pawl.core.model.plural import abbreviate

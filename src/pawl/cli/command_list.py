@@ -1,11 +1,9 @@
 """The table of all commands, with the group, import path and one-line help of each."""
 
-from __future__ import annotations
+lazy import shutil
+lazy import textwrap
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from cyclopts import App
+lazy from cyclopts import App
 
 COMMANDS: tuple[tuple[str, str, str, str], ...] = (
     # group, name, module in `pawl.cli` and function, one line of help; in the order of use
@@ -83,9 +81,6 @@ def add_subcommands(parent: App) -> None:
 
 def print_overview() -> None:
     """Print the text of `pawl --help`, wrapped to the width of the terminal."""
-    import shutil
-    import textwrap
-
     width = min(shutil.get_terminal_size().columns, MAX_WIDTH)
 
     def paragraphs(texts: tuple[str, ...]) -> list[str]:

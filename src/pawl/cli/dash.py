@@ -1,7 +1,5 @@
 """Allow "-" (standard input or output) as a value, which cyclopts would parse as an option."""
 
-from __future__ import annotations
-
 from cyclopts import Parameter
 
 

@@ -1,8 +1,6 @@
 """The exit codes of pawl commands. They are stable for use in pipelines
 (docs/reference/commands.md)."""
 
-from __future__ import annotations
-
 DONE = 0
 FINDINGS = 1
 """Exit code for warnings, a failed check, a missed availability target or a missing approval."""

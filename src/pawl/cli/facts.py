@@ -1,11 +1,10 @@
 """Load the cluster state for read-only commands, from a saved file or from the live cluster."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
+lazy import anyio
 
 from pawl.check.changelog.facts import NO_API_FACTS, ApiFacts
 from pawl.core import user_files
@@ -16,6 +15,7 @@ from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import parse_reported_version
+lazy from pawl.app.wiring import open_session
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,11 +46,8 @@ def load_facts(saved: Path | None, config: Path | None, *, deep: bool = True) ->
         return ClusterFacts(saved_state(saved))
     if config is None:
         return ClusterFacts()
-    import anyio
 
     async def observe() -> ClusterFacts:
-        from pawl.app.wiring import open_session
-
         async with open_session(config) as session:
             state = await session.observer.observe()
             if not deep:

@@ -1,7 +1,5 @@
 """Parse and validate the options of `pawl plan`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import cast, get_args
 

@@ -1,7 +1,5 @@
 """Identify the operator who runs a command, for the journal's audit trail."""
 
-from __future__ import annotations
-
 import getpass
 import os
 import socket
@@ -15,7 +13,7 @@ def current_user() -> str:
     """
     try:
         return os.environ.get("SUDO_USER") or getpass.getuser()
-    except (KeyError, OSError):  # OSError since Python 3.13
+    except OSError:
         return ""
 
 

@@ -3,8 +3,6 @@
 The exit codes are stable and are defined in `exit_codes`.
 """
 
-from __future__ import annotations
-
 import errno
 import faulthandler
 import io
@@ -14,18 +12,21 @@ import signal
 import sys
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
-from typing import TYPE_CHECKING
+lazy import traceback
 
-from pawl import __version__
+lazy from cyclopts import CycloptsError
+
 from pawl.cli import exit_codes, startup
 from pawl.cli.command_list import SUBCOMMANDS, print_overview
 from pawl.core.model.environment import SUDO_PASSWORD_VARIABLE
 from pawl.core.model.errors import Busy, ConfigError, Fenced, PawlError, Refused, Unreachable
+from pawl.core.model.pawl_version import __version__
 from pawl.output import terminal
 from pawl.output.wrapping import print_error
-
-if TYPE_CHECKING:
-    from cyclopts import CycloptsError
+lazy from pawl.app.wiring import run_in_loop
+lazy from pawl.cli.application import app
+lazy from pawl.cli.commands.gitops import config_of
+lazy from pawl.output.logs import log_to_stderr
 
 _DISK_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 """The errno values that indicate a full or failing disk. Such an error includes no file name if it
@@ -124,8 +125,6 @@ def _logging(verbosity: int) -> AbstractContextManager[None]:
     """Log to standard error if requested. Otherwise `logging` is not even imported."""
     if not verbosity:
         return nullcontext()
-    from pawl.output.logs import log_to_stderr
-
     return log_to_stderr(verbosity)
 
 
@@ -168,8 +167,6 @@ def _run(args: list[str], dispatch: Callable[[list[str]], object]) -> None:
             sys.exit(exit_codes.ERROR)
         # This is a bug. Print the traceback, but avoid Python's exit code 1, which means
         # "findings".
-        import traceback
-
         traceback.print_exc()
         print(
             "pawl: this is a bug in pawl; please include the lines above in a bug report",
@@ -190,10 +187,6 @@ def _dispatch(args: list[str]) -> object:
     if args == ["--version"]:
         print(__version__)
         return exit_codes.DONE
-    from cyclopts import CycloptsError
-
-    from pawl.cli.application import app
-
     try:
         command, bound, _ = app.parse_args(args, exit_on_error=False, print_error=False)
     except CycloptsError as error:
@@ -204,11 +197,7 @@ def _dispatch(args: list[str]) -> object:
     result = command(*bound.args, **bound.kwargs)
     if not isinstance(result, Coroutine):
         return result
-    from pawl.app.wiring import run_in_loop
-
     if args[0] == "gitops":  # These commands take an environment instead of --config.
-        from pawl.cli.commands.gitops import config_of
-
         return run_in_loop(result, config_of(bound.args[0]))
     return run_in_loop(result, bound.arguments.get("config"))
 
@@ -241,7 +230,7 @@ def _prepare_stdout() -> None:
     Characters that the terminal's encoding lacks are written as backslash escapes.
     """
     if sys.stdout is None:
-        sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115
+        sys.stdout = open(os.devnull, "w")  # noqa: SIM115
     if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.errors == "strict":
         sys.stdout.reconfigure(errors="backslashreplace")
 

@@ -1,7 +1,5 @@
 """The warning and the exit code of a command that continues without the journal."""
 
-from __future__ import annotations
-
 from pawl.app.session.journal_fallback import JournalFallback
 from pawl.cli import exit_codes
 from pawl.core.model.errors import JournalLost

@@ -1,7 +1,5 @@
 """Options shared by many commands, so that each has the same name and help text everywhere."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Literal
 

@@ -1,7 +1,5 @@
 """Prompt the operator for a yes-or-no answer without blocking the event loop."""
 
-from __future__ import annotations
-
 import os
 import select
 import sys
@@ -35,5 +33,5 @@ async def confirm(question: str) -> bool:
         while not select.select([terminal], [], [], 0)[0]:  # noqa: ASYNC110
             await anyio.sleep(POLL_SECONDS)  # kqueue on macOS cannot wait for every terminal
         return os.read(terminal, _MAX_LINE_BYTES).strip().lower() in (b"y", b"yes")
-    except (OSError, termios.error):
+    except OSError, termios.error:
         return False

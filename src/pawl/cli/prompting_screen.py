@@ -1,7 +1,5 @@
 """Prompt the operator for the approvals that a run is waiting for."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Terminal handling for a run: progress display, Ctrl-C and the exit code."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Such a command spends much of its time importing modules that it never calls. Co
 a cluster keep the defaults: an import must not delay or fail a step that has already begun.
 """
 
-from __future__ import annotations
-
 import atexit
 import gc
 import sys
@@ -21,7 +19,7 @@ REGISTRIES = ("pawl.core.steps",)
 """The packages that import modules only so that they register themselves."""
 ALLOCATIONS_PER_COLLECTION = 50_000
 """The garbage collector's first threshold. Modules and API objects stay in use, so the default of
-2,000 or less examines them many times in vain."""
+2,000 examines them many times in vain."""
 
 
 def is_short(args: Sequence[str]) -> bool:
@@ -39,9 +37,8 @@ def tune_interpreter() -> None:
     """
     gc.set_threshold(ALLOCATIONS_PER_COLLECTION)
     atexit.register(gc.freeze)  # The final collection would only free memory just before the exit.
-    if sys.version_info >= (3, 15):
-        sys.set_lazy_imports_filter(_may_defer)
-        sys.set_lazy_imports("all")
+    sys.set_lazy_imports_filter(_may_defer)
+    sys.set_lazy_imports("all")
 
 
 def _may_defer(importer: str | None, *_: object) -> bool:

@@ -3,8 +3,6 @@
 This module only displays the state. The plan's checks decide whether an upgrade is safe.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 

@@ -1,18 +1,16 @@
 """Print command output as a table, JSON or YAML."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 import msgspec
+lazy from rich.table import Column, Table
 
 from pawl.core.model.text import single_line
 from pawl.output import terminal
-
-if TYPE_CHECKING:
-    from pawl.cli.options import Format  # importing this at runtime would load cyclopts
+lazy from pawl.cli.options import Format
+lazy from pawl.core.documents.writing import dump
 
 PROSE_COLUMN_WIDTH = 40
 """If a table's last column is wider than this many characters and does not fit the terminal, its
@@ -32,8 +30,6 @@ def document(value: object, output: Literal["json", "yaml"]) -> str:
     """Return a value as one JSON or YAML document that ends with a newline."""
     if output == "json":
         return msgspec.json.format(msgspec.json.encode(value), indent=2).decode() + "\n"
-    from pawl.core.documents.writing import dump
-
     plain = msgspec.to_builtins(value)
     return dump(plain, allow_unicode=True)
 
@@ -64,8 +60,6 @@ def print_table(rows: Sequence[Sequence[str]], columns: Sequence[str]) -> None:
     widths = [max([len(t), *(len(r[i]) for r in cells)]) for i, t in enumerate(titles)]
     below = False
     if sys.stdout.isatty():
-        from rich.table import Column, Table
-
         console = terminal.console()
         available_width = console.width - sum(w + 2 for w in widths[:-1])
         below = max(widths[-1:], default=0) > max(available_width, PROSE_COLUMN_WIDTH)

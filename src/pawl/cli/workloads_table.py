@@ -1,7 +1,5 @@
 """Render the human-readable output of `pawl check workloads`."""
 
-from __future__ import annotations
-
 import sys
 
 from rich.console import Console

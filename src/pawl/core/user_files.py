@@ -5,8 +5,6 @@ PowerShell does. kubectl has the same rule. Every failure is an `OSError` whose 
 completes the sentence "FILE cannot be read: …".
 """
 
-from __future__ import annotations
-
 import codecs
 import errno
 import os

@@ -1,7 +1,5 @@
 """Derive short names from the tags with which cloud resources are assigned to a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from pawl.core.model.settings.config import sanitize_cluster_name

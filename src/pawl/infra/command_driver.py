@@ -1,7 +1,5 @@
 """The machine group driver that runs the user's own commands (docs/how-to/group-commands.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated
 

@@ -4,8 +4,6 @@ Proposed changes are committed with plumbing commands and a temporary index. The
 the current branch are unchanged, so the checkout can be used for other work at the same time.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tempfile

@@ -1,19 +1,15 @@
 """Limit how often a driver reads its machine group."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
 
 import anyio
 
 CACHE_SECONDS = 2.0
 """Seconds for which a group's state is reused, to stay below a provider's request limits."""
-T = TypeVar("T")
 
 
-class GroupCache(Generic[T]):
+class GroupCache[T]:
     """The latest state of one or more groups, which concurrent callers share."""
 
     def __init__(self, seconds: float = CACHE_SECONDS) -> None:

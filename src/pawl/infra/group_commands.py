@@ -1,7 +1,5 @@
 """Run the commands that pawl.yaml configures for a machine group, such as `publish`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager

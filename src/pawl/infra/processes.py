@@ -6,8 +6,6 @@ lock on its log file until it exits, so the next pawl process can detect it and 
 on neither a process ID nor a clean exit.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal
@@ -111,9 +109,7 @@ class DetachedRunner:
 
     def _open(self) -> IO[str]:
         self.log.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        return open(
-            os.open(self.log, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600), "a+", encoding="utf-8"
-        )
+        return open(os.open(self.log, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600), "a+")
 
 
 class Processes(NamedTuple):

@@ -3,8 +3,6 @@
 Terraform is not among them, because one root module covers several groups and their machines.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Protocol, runtime_checkable

@@ -1,7 +1,5 @@
 """Show download progress on stderr: a live line on a terminal, periodic lines otherwise."""
 
-from __future__ import annotations
-
 import time
 
 from rich.status import Status

@@ -3,8 +3,6 @@
 All three formats are rendered from journal events, so the output always matches the report.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

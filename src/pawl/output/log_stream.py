@@ -4,8 +4,6 @@ CI systems interpret certain lines of job output as commands, for example to set
 publish a file. An object name or a webhook's denial message could contain such a line.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, TextIO
 

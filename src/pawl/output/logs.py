@@ -1,7 +1,5 @@
 """Destinations of log records: standard error (`-v`, `-vv`) and the debug log of a run."""
 
-from __future__ import annotations
-
 import io
 import logging
 import os
@@ -55,7 +53,7 @@ class _StderrHandler(logging.Handler):
 class _PrivateFileHandler(RotatingFileHandler):
     def _open(self) -> io.TextIOWrapper:
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
-        return open(os.open(self.baseFilename, flags, 0o600), "a", encoding="utf-8")
+        return open(os.open(self.baseFilename, flags, 0o600), "a")
 
     def handleError(self, record: logging.LogRecord) -> None:
         """Drop a log record that cannot be written.

@@ -1,7 +1,5 @@
 """Print Markdown: rendered on a terminal, and unchanged in a pipe or a file."""
 
-from __future__ import annotations
-
 import re
 import sys
 from typing import ClassVar

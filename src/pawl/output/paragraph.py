@@ -1,7 +1,5 @@
 """Wrap text without breaking the commands in it, so that they can be copied."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from rich.console import Console, ConsoleOptions

@@ -1,7 +1,5 @@
 """A rich console that escapes terminal control characters in the text it prints."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

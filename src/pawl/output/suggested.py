@@ -5,13 +5,10 @@ those layers do not know how pawl was invoked. This module adds options such as 
 text is displayed.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Mapping
 from contextvars import ContextVar
-from types import MappingProxyType
 
 COMMANDS_BY_OPTION = {
     "--config": (
@@ -49,7 +46,7 @@ def remember_options(options: dict[str, str]) -> None:
     )
 
 
-def with_user_options(text: str, options: Mapping[str, str] = MappingProxyType({})) -> str:
+def with_user_options(text: str, options: Mapping[str, str] = frozendict()) -> str:
     """Add the user's command-line options, and those in `options`, to each pawl command in the text
     that accepts them."""
     all_options = {**_CURRENT_OPTIONS.get({}), **options}

@@ -5,19 +5,17 @@ its own escape sequences, so it bypasses that wrapper through `rich_proxied_file
 consoles with `console`, which escapes the text that rich renders.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, redirect_stderr, redirect_stdout
-from typing import TYPE_CHECKING, Any, TextIO, cast
+from typing import Any, TextIO, cast
+
+lazy from rich.console import Console
 
 from pawl.core.model.text import escape_controls
 from pawl.output.log_stream import LogStream
 from pawl.output.suggested import reset_options, with_user_options
-
-if TYPE_CHECKING:
-    from rich.console import Console  # imported lazily to keep short commands fast
+lazy from pawl.output.plain_console import PlainConsole
 
 
 class SafeStream:
@@ -74,7 +72,5 @@ def raw_stream(stream: TextIO) -> TextIO:
 
 def console(*, stderr: bool = False, width: int | None = None, soft_wrap: bool = False) -> Console:
     """Return a rich console that shows text as it is, without markup."""
-    from pawl.output.plain_console import PlainConsole
-
     file = raw_stream(sys.stderr if stderr else sys.stdout)
     return PlainConsole(file=file, width=width, soft_wrap=soft_wrap)

@@ -1,7 +1,5 @@
 """Wrap plain text for a terminal, without breaking the commands in it."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import sys

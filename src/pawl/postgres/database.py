@@ -7,8 +7,6 @@ lock only marks a run as live; the Kubernetes Lease and the fencing epochs on th
 cluster.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

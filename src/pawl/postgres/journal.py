@@ -6,14 +6,12 @@ to a cluster's journal are therefore serialized: each writer holds a lock from b
 an ID until it commits.
 """
 
-from __future__ import annotations
-
 from uuid import uuid4
 
 import msgspec
 
 from pawl.core.adapters.store import entries
-from pawl.core.model.events import AnyEvent, E, of_type
+from pawl.core.model.events import AnyEvent, Event, of_type
 from pawl.core.model.plan import Plan, stored_form
 from pawl.core.model.redaction import redact_messages
 from pawl.core.ports.journal import PREPARATION
@@ -85,7 +83,7 @@ class PostgresJournal:
         )
         return tuple(run for (run,) in rows if run != PREPARATION)
 
-    def find(self, kind: type[E]) -> list[E]:
+    def find[E: Event](self, kind: type[E]) -> list[E]:
         rows = self._database.execute(
             "SELECT id, body FROM pawl.events WHERE cluster = %s AND body LIKE %s ORDER BY id",
             self._cluster,

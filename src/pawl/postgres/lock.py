@@ -1,7 +1,5 @@
 """A per-cluster lock that is shared by all runners that use the same database."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pawl.core.adapters.store.file_lock import FileLock

@@ -3,8 +3,6 @@
 Reports can then use the measurements from any runner, even if that runner is lost.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import time

@@ -4,15 +4,13 @@ A rehearsal sends thousands of small requests and competes with the control plan
 it uses the standard library's client, with one connection per thread.
 """
 
-from __future__ import annotations
-
 import http.client
 import ssl
 import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from urllib.parse import quote
 
 import msgspec
@@ -22,8 +20,6 @@ from pawl.rehearsal.credentials import API_PORT, path_of
 from pawl.rehearsal.objects import CANARY_NAMESPACE, Json, Key, Observation, Resource
 from pawl.rehearsal.waiting import polls
 
-T = TypeVar("T")
-R = TypeVar("R")
 TIMEOUT_SECONDS = 90.0
 """This exceeds the API server's default request timeout of 60 s."""
 RETRY_SECONDS = {429: 15.0, 500: 1.0, 503: 5.0, 504: 5.0}
@@ -76,7 +72,7 @@ class Client:
             response = connection.getresponse()
             data = response.read()
             decoded = decode_json(data) if data.startswith(b"{") else {"text": data}
-        except (OSError, http.client.HTTPException, msgspec.DecodeError):
+        except OSError, http.client.HTTPException, msgspec.DecodeError:
             connection.close()
             return Response(0, {}, [])
         return Response(response.status, decoded, response.headers.get_all("Warning") or [])
@@ -92,7 +88,7 @@ class Client:
                 break
         return response
 
-    def map(self, function: Callable[[T], R], items: Iterable[T]) -> list[R]:
+    def map[T, R](self, function: Callable[[T], R], items: Iterable[T]) -> list[R]:
         """Call a function that sends requests for each item, several at a time."""
         return list(self._pool.map(function, items))
 

@@ -4,8 +4,6 @@ No rule here refers to a specific release or incident. Findings contain object n
 paths, but never the values of fields.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter, defaultdict
 from collections.abc import Iterator

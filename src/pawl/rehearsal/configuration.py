@@ -5,8 +5,6 @@ flag keeps its name where possible, so that a version that has removed the flag 
 Configuration files get numeric names, so that no name from a host becomes part of a path.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import Any
 
@@ -211,7 +209,7 @@ def _adapt_file(
             case _:
                 return data
         return msgspec.json.encode(_with_webhook_stub(document))
-    except (AttributeError, KeyError, TypeError):
+    except AttributeError, KeyError, TypeError:
         return data
 
 

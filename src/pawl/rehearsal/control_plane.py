@@ -1,7 +1,5 @@
 """Starts one version of the control plane in the sandbox, and checks that it works."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping

@@ -1,7 +1,5 @@
 """Generates the keys, certificates and kubeconfigs of the sandbox. No production key is used."""
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 

@@ -5,8 +5,6 @@ match only at the start of the message, and capture only object names. Their sou
 admission plugins in k8s.io/apiserver and in Kubernetes (plugin/pkg/admission).
 """
 
-from __future__ import annotations
-
 import re
 
 from pawl.rehearsal.objects import Json

@@ -1,7 +1,5 @@
 """The input of a rehearsal: an etcd snapshot, and the binaries and flags of each version."""
 
-from __future__ import annotations
-
 import msgspec
 
 

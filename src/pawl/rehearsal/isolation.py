@@ -9,8 +9,6 @@ Root creates the namespaces directly and then gives up its privileges, which als
 namespaces are restricted. Any other user needs a user namespace (user_namespaces(7)).
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os
@@ -59,12 +57,12 @@ def enter(binaries: Iterable[str]) -> dict[str, str]:
     inside = {path: f"/binaries/{number}" for number, path in enumerate(dict.fromkeys(binaries))}
     uid, gid = os.geteuid(), os.getegid()
     # If memory runs out, the kernel must kill the rehearsal rather than another process.
-    Path("/proc/self/oom_score_adj").write_text("1000", encoding="utf-8")
+    Path("/proc/self/oom_score_adj").write_text("1000")
     check_result(_libc.unshare(_NEW_NAMESPACES | (_NEW_USER_NAMESPACE if uid else 0)), "unshare")
     if uid:
-        Path("/proc/self/setgroups").write_text("deny", encoding="utf-8")
-        Path("/proc/self/uid_map").write_text(f"{USER} {uid} 1", encoding="utf-8")
-        Path("/proc/self/gid_map").write_text(f"{USER} {gid} 1", encoding="utf-8")
+        Path("/proc/self/setgroups").write_text("deny")
+        Path("/proc/self/uid_map").write_text(f"{USER} {uid} 1")
+        Path("/proc/self/gid_map").write_text(f"{USER} {gid} 1")
     if child := os.fork():
         os._exit(1 if os.waitpid(child, 0)[1] else 0)
 
@@ -107,7 +105,7 @@ def _replace_root(mounts: Mapping[str, str]) -> None:
     check_result(_libc.pivot_root(b".", b"."), "pivot_root")
     check_result(_libc.umount2(b".", _MNT_DETACH), "umount")
     Path("/etc").mkdir(exist_ok=True)
-    Path("/etc/hosts").write_text("127.0.0.1 localhost pawl-rehearsal\n", encoding="utf-8")
+    Path("/etc/hosts").write_text("127.0.0.1 localhost pawl-rehearsal\n")
     DIRECTORY.mkdir(exist_ok=True)
     os.chown(DIRECTORY, USER, USER)
     os.chdir(DIRECTORY)

@@ -5,8 +5,6 @@ The worker reads one line of JSON (`Inputs`) from its standard input, isolates i
 pipe open afterward. The worker exits when the pipe closes, so the sandbox never outlives pawl.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The messages that the sandboxed worker sends to pawl, as one line of JSON each."""
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.model.rehearsal import Rehearsal, StageName, StageResult

@@ -1,7 +1,5 @@
 """The data that a rehearsal observes in each stage."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Literal, NamedTuple
 from urllib.parse import quote

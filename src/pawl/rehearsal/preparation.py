@@ -3,8 +3,6 @@
 These changes are made once, while no controller runs and admission webhooks are turned off.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Iterator
 from pathlib import Path

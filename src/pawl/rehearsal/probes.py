@@ -1,7 +1,5 @@
 """Builds the dry-run requests that test whether objects can still be updated and created."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator
 

@@ -1,7 +1,5 @@
 """Runs etcd and the control plane components inside the sandbox, and explains their failures."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import signal

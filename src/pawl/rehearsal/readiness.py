@@ -1,7 +1,5 @@
 """Converts the differences that a rehearsed rollback causes into rollback readiness findings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ Each hop starts with a control stage, which runs the hop's source version. It ab
 the sandbox itself, so that a later difference is caused by the upgrade.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Restores the snapshot into the sandbox's etcd, and removes the Secrets."""
 
-from __future__ import annotations
-
 import base64
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Simulates the kubelets and the webhook servers, which do not exist in the sandbox."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import http.server

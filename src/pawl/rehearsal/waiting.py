@@ -1,7 +1,5 @@
 """Measures timeouts in the seconds of an idle machine, so that load never causes a finding."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The program that runs a rehearsal inside the sandbox. `pawl.rehearsal.launcher` starts it."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Build a simulated cluster, and the sessions through which pawl processes access it."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Collection
 from contextlib import AbstractContextManager, nullcontext
@@ -52,6 +50,7 @@ from pawl.simulator.observer import SimObserver
 from pawl.simulator.process import PawlProcess
 from pawl.simulator.virtual import EPOCH
 from pawl.simulator.world import LOAD_BALANCER, BalancerEntry, World
+lazy from pawl.simulator.observe import snapshot
 
 
 class SimLock:
@@ -324,7 +323,5 @@ class SimCluster:
         return other
 
     def state(self) -> ClusterState:
-        from pawl.simulator.observe import snapshot
-
         self.world.advance()
         return snapshot(self.world)

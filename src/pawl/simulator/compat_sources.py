@@ -1,8 +1,6 @@
 """Simulated data sources for the upgrade compatibility checks. They never report an
 incompatibility."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from typing import Any
 

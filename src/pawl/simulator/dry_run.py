@@ -5,8 +5,6 @@ simulated. Its output therefore shows what a real run would do to a cluster in t
 predict problems that the model lacks, such as a slow disk or a missing image.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from msgspec.structs import replace

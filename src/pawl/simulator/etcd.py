@@ -1,18 +1,13 @@
 """Simulated etcd: membership, leadership, cluster version, downgrades and startup failures."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.version import Minor, Version
 from pawl.core.rules import etcd
-
-if TYPE_CHECKING:
-    from pawl.simulator.machine import SimHost
-    from pawl.simulator.world import World
+lazy from pawl.simulator.machine import SimHost
+lazy from pawl.simulator.world import World
 
 VERSION_MONITOR_SECONDS = 4.0
 """The seconds until simulated etcd updates its cluster version. Real etcd's version monitor was

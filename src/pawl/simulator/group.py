@@ -1,16 +1,11 @@
 """A simulated machine group, which launches machines from its template up to its size."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from pawl.core.model.facts.etcd_flags import DOWNGRADE_FLAG, has_downgrade_flag
 from pawl.core.model.facts.groups import Group, GroupProblem, GroupRole, Machine
 from pawl.simulator.machine import BOOT_SECONDS, SimHost
-
-if TYPE_CHECKING:
-    from pawl.simulator.world import World
+lazy from pawl.simulator.world import World
 
 FAILED_PLAN = GroupProblem(
     kind="unknown-template",

@@ -1,7 +1,5 @@
 """The driver of a simulated machine group. It records each unsafe call as a violation."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from pawl.core.model.errors import NEXT_ACTION, StepFailed, Unreachable

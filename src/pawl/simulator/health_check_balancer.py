@@ -5,18 +5,13 @@ load balancer sends it new connections until its health checks fail, and any con
 after the server has exited are refused.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from pawl.core.model.durations import parse_go_duration
 from pawl.core.model.facts import flags
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
-
-if TYPE_CHECKING:
-    from pawl.simulator.machine import SimHost
-    from pawl.simulator.world import World
+lazy from pawl.simulator.machine import SimHost
+lazy from pawl.simulator.world import World
 
 KUBELET_GRACE_SECONDS, SYSTEMD_GRACE_SECONDS = 30.0, 90.0
 """The default times until a stopping process is killed (terminationGracePeriodSeconds and

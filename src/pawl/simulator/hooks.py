@@ -1,7 +1,5 @@
 """The simulated implementation of the `Hooks` interface. It never runs a command."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from pawl.core.model.settings.hooks import HookConfig

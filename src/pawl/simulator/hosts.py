@@ -1,8 +1,6 @@
 """Simulated implementations of the interfaces for accessing hosts (`Hosts`), installing and
 restarting components (`Runtime`) and running kubeadm (`Kubeadm`)."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from pathlib import Path
 

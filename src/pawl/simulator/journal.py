@@ -1,8 +1,6 @@
 """An in-memory journal for simulations and unit tests."""
 
-from __future__ import annotations
-
-from pawl.core.model.events import AnyEvent, E, of_type
+from pawl.core.model.events import AnyEvent, Event, of_type
 from pawl.core.model.plan import Plan
 from pawl.core.model.redaction import redact_messages
 from pawl.core.ports.journal import PREPARATION
@@ -37,7 +35,7 @@ class MemoryJournal:
         runs = (e.run for e in self.entries if e.run not in ("", PREPARATION))
         return tuple(reversed(dict.fromkeys(runs)))
 
-    def find(self, kind: type[E]) -> list[E]:
+    def find[E: Event](self, kind: type[E]) -> list[E]:
         return of_type(self.entries, kind)
 
     def save_plan(self, plan: Plan) -> None:

@@ -5,10 +5,7 @@ every etcd member is healthy, adds a learner, and promotes it. The static pods g
 kubeadm-config, and only the kubelet has that of the template. A failed join is repeated.
 """
 
-from __future__ import annotations
-
 from functools import partial
-from typing import TYPE_CHECKING
 
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.settings.layout import CONTROL_PLANE, STATIC_PODS
@@ -17,10 +14,8 @@ from pawl.core.release_data.store import default_release_data
 from pawl.core.rules.default_etcd import DEFAULT, required, version_in
 from pawl.simulator.etcd import Member
 from pawl.simulator.machine import NEVER
-
-if TYPE_CHECKING:
-    from pawl.simulator.machine import SimHost
-    from pawl.simulator.world import World
+lazy from pawl.simulator.machine import SimHost
+lazy from pawl.simulator.world import World
 
 RETRY_SECONDS, LEARNER_SECONDS = 5.0, 6.0
 

@@ -1,7 +1,5 @@
 """A simulated machine with its disks, binaries, flags, systemd units and fencing epoch."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass, field, replace
 

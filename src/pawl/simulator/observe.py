@@ -1,9 +1,7 @@
 """Convert the simulated cluster to the `ClusterState` that a real observer would return."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 from msgspec.structs import replace
 
@@ -26,10 +24,8 @@ from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.version import Minor
 from pawl.simulator.kubeadm_join import is_stacked
 from pawl.simulator.kubernetes.services import api_services
-
-if TYPE_CHECKING:
-    from pawl.simulator.machine import SimHost
-    from pawl.simulator.world import World
+lazy from pawl.simulator.machine import SimHost
+lazy from pawl.simulator.world import World
 
 MANIFESTS = "/etc/kubernetes/manifests"
 

@@ -1,7 +1,5 @@
 """The simulated `Observer`. It shares the merging of partial reads with the live observer."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from msgspec.structs import replace

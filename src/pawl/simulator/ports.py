@@ -4,8 +4,6 @@ Each call takes virtual time, processes the events that are due, fires the test'
 has the same effect as the real adapter.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection
 from pathlib import Path

@@ -4,15 +4,10 @@ A process can be frozen, as with SIGSTOP. Its calls and sleeps then block while 
 which lets tests create a fenced process.
 """
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING
 
 from pawl.simulator.virtual import VirtualClock
-
-if TYPE_CHECKING:
-    from pawl.simulator.world import World
+lazy from pawl.simulator.world import World
 
 SSH = 0.05
 API = 0.01

@@ -4,8 +4,6 @@ The file contains only typed data. It is MessagePack, because JSON cannot repres
 times that the simulator uses for "never".
 """
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Any

@@ -3,10 +3,8 @@
 Tests assign to pods and nodes directly, so each assignment records itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 
 class Tracked:
@@ -19,10 +17,7 @@ class Tracked:
         attributes[name] = value
 
 
-T = TypeVar("T", bound=Tracked)
-
-
-class Table(dict[str, T]):
+class Table[T: Tracked](dict[str, T]):
     """A dictionary that appends the key of each added, changed or removed object to `log`.
 
     Use only item assignment, `del` and the methods below to modify it.

@@ -5,8 +5,6 @@ soak takes only the CPU time of its work. Runs are deterministic: the same code 
 at the same virtual times.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import selectors
@@ -14,9 +12,7 @@ import sys
 import time
 from collections.abc import Coroutine, Iterator
 from functools import partial
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 EPOCH = 1_800_000_000.0
 """The Unix time at virtual time zero (2027-01-15)."""
@@ -84,7 +80,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         return self._jumping.elapsed
 
 
-def run_virtual(main: Coroutine[Any, Any, T], speed: float = math.inf) -> T:
+def run_virtual[T](main: Coroutine[Any, Any, T], speed: float = math.inf) -> T:
     """Run a coroutine like `asyncio.run`, at up to `speed` virtual seconds per real second."""
     with asyncio.Runner(loop_factory=partial(VirtualLoop, speed)) as runner:
         return runner.run(main)

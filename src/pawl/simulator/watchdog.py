@@ -1,14 +1,8 @@
 """The simulated watchdog, which returns a host to service when pawl is gone (see guard.sh)."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from pawl.core.ports.hosts import ENABLE_AFTER_SECONDS, RECOVER_AFTER_SECONDS
 from pawl.simulator.machine import SimHost
-
-if TYPE_CHECKING:
-    from pawl.simulator.world import World
+lazy from pawl.simulator.world import World
 
 
 def renew(world: World, host: SimHost) -> None:

@@ -9,8 +9,6 @@ member is upgraded, and rejects the old binary from then on. An API server is re
 after it starts. A node becomes NotReady 40 seconds after its kubelet stops.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ any client can set headers, pawl trusts them only from the addresses in `web_ui.
 Without a proxy, the web UI is read-only and available only on loopback.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Collection, Mapping
 

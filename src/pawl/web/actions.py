@@ -5,8 +5,6 @@ authenticating proxy. An action is accepted only if the cluster's current state 
 process would carry it out, a new one is started.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import get_args
 

@@ -4,8 +4,6 @@ Each button has a description of what will happen and when, because an on-call o
 little context.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.decision.cluster_status import Action

@@ -3,8 +3,6 @@
 Everything above the list of runs belongs to that one plan, and never to an earlier run.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import NamedTuple
 

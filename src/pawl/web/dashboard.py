@@ -1,7 +1,5 @@
 """Poll all clusters and share their status between all pages and users of the web UI."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

@@ -1,8 +1,6 @@
 """The state of one cluster in the web UI. Details for the cluster's own page are loaded on
 demand."""
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from pathlib import Path

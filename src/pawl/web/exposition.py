@@ -1,7 +1,5 @@
 """Serialize metrics in the Prometheus text format (version 0.0.4) with prometheus-client."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from prometheus_client import Metric, generate_latest

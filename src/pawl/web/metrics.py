@@ -1,13 +1,11 @@
 """Prometheus metrics for `pawl serve`: the status of each cluster and the progress of its run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-import pawl
 from pawl.core.decision.cluster_status import ACTIVE, ClusterStatus, Kind
+from pawl.core.model.pawl_version import __version__
 from pawl.core.model.run_state import RunState
 from pawl.core.scheduling.predict import wall_seconds, worked_seconds
 from pawl.web.dashboard import Dashboard
@@ -28,7 +26,7 @@ def exposition(dashboard: Dashboard) -> str:
 def _families(dashboard: Dashboard) -> Iterator[Metric]:
     clusters = list(dashboard.clusters.values())
     build = GaugeMetricFamily("pawl_build_info", "Version of pawl.", labels=["version"])
-    build.add_metric([pawl.__version__], 1)
+    build.add_metric([__version__], 1)
     yield build
 
     states = GaugeMetricFamily(

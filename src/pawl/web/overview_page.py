@@ -1,7 +1,5 @@
 """The list of all clusters, with those that need attention first."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import lru_cache
 from itertools import takewhile

@@ -5,8 +5,6 @@ those that changed, which preserves text that the user is typing. Jinja escapes 
 `escape_controls` escapes control characters that could mislead the reader.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import quote

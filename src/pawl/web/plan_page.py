@@ -1,7 +1,5 @@
 """The page of one plan: what an approver has to know, who has approved it, and the form."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Derive versions and the progress of each phase and node from a plan and the state of its run."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Literal, NamedTuple
 

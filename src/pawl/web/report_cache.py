@@ -3,8 +3,6 @@
 Building a report reads the whole run and all its probe results, which can take seconds.
 """
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 from pawl.app.reporting.report import read_report

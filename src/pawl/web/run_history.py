@@ -1,7 +1,5 @@
 """The recent runs of a cluster, for its page in the web UI."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pawl.app.reporting.journal_summary import TAIL_EVENTS

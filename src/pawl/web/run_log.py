@@ -1,7 +1,5 @@
 """The log of a run for the web UI: the output of `pawl run` with timestamps, newest first."""
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from datetime import datetime

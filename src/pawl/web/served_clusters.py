@@ -1,7 +1,5 @@
 """Load the cluster names and the `web_ui` settings from the files that `pawl serve` was given."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple

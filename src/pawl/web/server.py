@@ -1,7 +1,5 @@
 """The ASGI application of the web UI: routes, security headers and server-sent events."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping

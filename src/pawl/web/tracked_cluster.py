@@ -1,7 +1,5 @@
 """Track the state of one cluster from its journal, without contacting the cluster."""
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import AsyncExitStack

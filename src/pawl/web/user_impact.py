@@ -1,8 +1,6 @@
 """Measure the user impact of an upgrade while it runs, by following the output of the availability
 probes."""
 
-from __future__ import annotations
-
 from collections import deque
 
 import msgspec
@@ -61,7 +59,7 @@ class UserImpact:
         """Process the next chunk of availability probe output, and return whether there was any."""
         try:
             data, caught_up = self._next_chunk()
-        except (PawlError, OSError):  # The next poll retries.
+        except PawlError, OSError:  # The next poll retries.
             return False
         for record in parse(data.splitlines()):
             if isinstance(record, Request) and record.probe not in INTERNAL_PROBES:

@@ -1,7 +1,5 @@
 """Counts how often each command lists each Kubernetes resource, using a fake API server."""
 
-from __future__ import annotations
-
 import base64
 from collections import Counter
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """Reads the revision and the origin of a snapshot that a real API server has written to."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import subprocess

@@ -4,8 +4,6 @@ systemd is a small script, and the API server answers only health checks. Each m
 settings from a different source. Whole machines are tested in tests/lab/test_restore.py.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

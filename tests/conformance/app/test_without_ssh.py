@@ -3,8 +3,6 @@
 No kubelet runs, so the tests create the Nodes and mirror pods in each installer's format.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

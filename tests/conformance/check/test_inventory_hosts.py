@@ -1,7 +1,5 @@
 """The client inventory reads pod binaries and audit logs over a real sshd."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import shutil

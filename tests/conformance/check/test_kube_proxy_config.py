@@ -1,7 +1,5 @@
 """Reading the configuration of a kube-proxy DaemonSet from a fake API server."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

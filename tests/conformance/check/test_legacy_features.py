@@ -1,7 +1,5 @@
 """The objects of a cluster decide some release notes."""
 
-from __future__ import annotations
-
 from contextlib import aclosing
 from pathlib import Path
 from typing import Any

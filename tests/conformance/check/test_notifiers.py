@@ -1,7 +1,5 @@
 """Tests the `Notifier` port against real SMTP and HTTPS servers on loopback."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """Audit logs, including rotated and compressed files, are filtered on the host over a real sshd."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import os

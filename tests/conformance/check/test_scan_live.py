@@ -1,7 +1,5 @@
 """Tests `ScanSource` against a fake Kubernetes 1.24 API server."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import gzip

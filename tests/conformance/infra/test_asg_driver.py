@@ -1,7 +1,5 @@
 """The Auto Scaling driver's temporary changes, plan-time problems and discovery, against moto."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The requests that the AWS adapters send through boto3, checked against a moto server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import anyio

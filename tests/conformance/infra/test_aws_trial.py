@@ -3,8 +3,6 @@
 tests/lab/test_cloudformation.py runs the upgrade and the rollback.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

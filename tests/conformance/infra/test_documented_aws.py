@@ -1,7 +1,5 @@
 """The lab's AWS behaves as documented where moto is kinder."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

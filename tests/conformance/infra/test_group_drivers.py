@@ -3,8 +3,6 @@
 Each change uses a new driver, as it would if pawl were killed after every call.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Callable, Iterator

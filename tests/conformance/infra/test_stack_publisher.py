@@ -1,7 +1,5 @@
 """The CloudFormation publisher and its discovery, against the lab's emulator and moto."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

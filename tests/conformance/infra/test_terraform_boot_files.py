@@ -1,7 +1,5 @@
 """Modules in which `-target` omits a boot file or includes another machine's template."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Replacing machines with a real Terraform core, including interrupted and rejected applies."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

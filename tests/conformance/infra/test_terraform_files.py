@@ -1,7 +1,5 @@
 """pawl reads and edits a variables file as Terraform reads it."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

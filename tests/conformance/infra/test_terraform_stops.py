@@ -1,7 +1,5 @@
 """An accepted run can apply its plans, and a plain apply keeps the quorum at each of its stops."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Iterator

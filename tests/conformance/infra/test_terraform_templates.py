@@ -1,7 +1,5 @@
 """Publishing and its plan-time checks, with a real Terraform core."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

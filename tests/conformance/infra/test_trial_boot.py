@@ -3,8 +3,6 @@
 The rest of the boot script needs Ubuntu and the internet, and does not run.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from base64 import b64decode, b64encode

@@ -1,7 +1,5 @@
 """A real Kubernetes binary starts with only the files that the lab puts into its image."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

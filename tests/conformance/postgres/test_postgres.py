@@ -1,7 +1,5 @@
 """Requirements for the shared PostgreSQL journal, in addition to the journal contract tests."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -3,8 +3,6 @@
 The controller injects these faults through the API alone, so no kubelet or chaos-daemon runs.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

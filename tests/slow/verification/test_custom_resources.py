@@ -3,8 +3,6 @@
 No controller runs. The tests write an experiment's status and finalizer, which the CRD validates.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """Verification packs with real k6, against an HTTP and WebSocket server on loopback."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import threading

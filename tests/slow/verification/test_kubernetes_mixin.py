@@ -4,8 +4,6 @@ A first run records when each node is unavailable. The test derives metrics from
 loads them into Prometheus. The same run is then repeated with the rules enabled.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections import defaultdict

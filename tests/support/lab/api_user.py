@@ -1,7 +1,5 @@
 """A Kubernetes API client that detects user impact. It uses only the standard library."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import threading

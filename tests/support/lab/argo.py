@@ -1,7 +1,5 @@
 """Installs Argo Workflows, PostgreSQL and deploy/argo in a kubeadm lab with a single node."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,7 +1,5 @@
 """Completes the lifecycle hooks of an immutable lab, and checks pawl's AWS calls against IAM."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time

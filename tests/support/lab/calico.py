@@ -1,7 +1,5 @@
 """Replaces the bridge network of a kubeadm lab with Calico, which the Tigera operator installs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from support.lab.chart_cluster import ChartCluster

@@ -1,7 +1,5 @@
 """An inventory of a cluster's objects that detects data loss. It shares no code with pawl."""
 
-from __future__ import annotations
-
 import json
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Installs the images and Helm charts that the tester provides in a kubeadm lab."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Replaces kube-proxy and the bridge network of a kubeadm lab with Cilium's Helm chart."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from support.lab.chart_cluster import ChartCluster

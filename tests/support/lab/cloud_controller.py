@@ -1,7 +1,5 @@
 """Configures pawl for the cloud controller manager of an immutable lab, and inspects it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

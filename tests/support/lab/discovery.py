@@ -1,7 +1,5 @@
 """Runs `pawl init` against a lab."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

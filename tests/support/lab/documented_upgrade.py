@@ -1,7 +1,5 @@
 """Upgrades a kubeadm lab without pawl."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 import time

@@ -4,8 +4,6 @@ pawl accepts a binary only if its Go build information matches its name. Each fa
 binary with the expected package path that runs a shell script.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -5,8 +5,6 @@ hosts, and reads the actual state of etcd. The helpers poll with `eventually` in
 for a fixed time.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 import signal

@@ -1,7 +1,5 @@
 """Collect the finding codes that pawl reports in a lab test, for the record of its shard."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -5,8 +5,6 @@ request. A bare repository acts as the Git server. Each CI job uses a new checko
 OpenTofu's state are stored outside of it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

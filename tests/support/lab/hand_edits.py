@@ -1,7 +1,5 @@
 """Adds audit logging and encryption at rest to a kubeadm lab, as an operator would by hand."""
 
-from __future__ import annotations
-
 import os
 from base64 import b64encode
 

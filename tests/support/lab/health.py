@@ -1,7 +1,5 @@
 """Waits for a lab to be healthy without using pawl, so that a refused plan is a test failure."""
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Sets up pawl for a lab with the `immutable` layout, and inspects that lab without pawl."""
 
-from __future__ import annotations
-
 import re
 from contextlib import closing
 from pathlib import Path

@@ -4,8 +4,6 @@ Each incident prints its diagnosis, its time to recovery and its writes. See `ha
 audit policy that the API servers need.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import time

@@ -3,8 +3,6 @@
 To allow a step to fail, pass a substring of its ID before it runs: `may_fail("/upgrade/etcd-2")`.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

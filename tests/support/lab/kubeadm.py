@@ -1,7 +1,5 @@
 """Shared steps and assertions for tests that upgrade a kubeadm lab."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

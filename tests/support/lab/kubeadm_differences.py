@@ -1,7 +1,5 @@
 """Compares the objects and host files of a cluster that kubeadm upgraded with those after pawl."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """Prepares a cluster that Kubespray installed for an upgrade."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -4,8 +4,6 @@ Raft drops the proposals that arrive during a transfer, and the API server then 
 No client of etcd can prevent that, so the tests permit it for a write in flight at that moment.
 """
 
-from __future__ import annotations
-
 import json
 
 _PERIODS: list[list[float]] = []

@@ -1,7 +1,5 @@
 """Creates labs and runs commands on their machines."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 import time

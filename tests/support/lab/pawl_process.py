@@ -5,8 +5,6 @@ streams its NDJSON events, so that a test can kill it before or after a chosen e
 the run also pauses at breakpoints (see run_with_breakpoints.py), where the test can inject a fault.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

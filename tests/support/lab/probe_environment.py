@@ -4,8 +4,6 @@ Binaries come from the artifact cache. All files are in one directory, and `Rig.
 processes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import datetime

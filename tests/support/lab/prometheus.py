@@ -1,7 +1,5 @@
 """Runs and queries a real Prometheus server."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import subprocess
@@ -40,7 +38,7 @@ def serve(command: list[str], url: str) -> subprocess.Popen[bytes]:
         try:
             with urllib.request.urlopen(url, timeout=1):
                 return process
-        except (urllib.error.URLError, OSError):
+        except urllib.error.URLError, OSError:
             time.sleep(0.05)
     process.kill()
     raise AssertionError(f"{command[0]} does not get ready")

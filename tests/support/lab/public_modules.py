@@ -4,8 +4,6 @@ OpenTofu, the AWS provider, etcd and Kubernetes are real. AWS is emulated, and t
 lab's own machines with the versions from their Ignition files (lab/immutable/boot_files.py).
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

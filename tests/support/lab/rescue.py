@@ -1,7 +1,5 @@
 """Faults that affect only the new Kubernetes version of a kubeadm lab."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import threading

@@ -9,8 +9,6 @@ from standard input: "go" resumes the run, and "clock SECONDS" shifts its clock.
 renewed while the run is paused.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

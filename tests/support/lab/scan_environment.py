@@ -4,8 +4,6 @@ Only the first API server writes an audit log. APIs that are disabled by default
 are enabled, so that tests can call an API that really is removed.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import ssl
@@ -136,7 +134,7 @@ class ScanEnvironment:
             try:
                 self.call("GET", "/readyz", address=address, raw=True)
                 return
-            except (urllib.error.URLError, OSError):
+            except urllib.error.URLError, OSError:
                 logs = "".join(p.read_text()[-1500:] for p in self.directory.glob("cp-*.log"))
                 assert all(p.poll() is None for p in self._processes), logs
                 assert time.monotonic() < end, logs

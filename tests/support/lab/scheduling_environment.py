@@ -5,8 +5,6 @@ mark every scheduled pod as Ready and remove deleted pods immediately. This modu
 from the artifact cache and does not require root.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import ssl
@@ -129,7 +127,7 @@ def _wait_for(port: int, d: Path, server: subprocess.Popen[bytes]) -> None:
             url = f"https://127.0.0.1:{port}/readyz"
             urllib.request.urlopen(url, context=context, timeout=10).close()
             return
-        except (urllib.error.URLError, OSError):
+        except urllib.error.URLError, OSError:
             log = (d / "kube-apiserver.log").read_text()[-2000:]
             assert server.poll() is None, log
             assert time.monotonic() < end, log
@@ -160,7 +158,7 @@ class Cluster:
             try:
                 for pod in await self.client.list_all("/api/v1/pods", KIND_SCHEMAS["Pod"]):
                     await self._report(pod)
-            except (KubeRefused, Unreachable):
+            except KubeRefused, Unreachable:
                 pass
             await asyncio.sleep(POLL)
 

@@ -1,7 +1,5 @@
 """Clients of the lab's Services. They use only the standard library and curl."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """Runs a pawl command at a terminal, as an operator who confirms its question."""
 
-from __future__ import annotations
-
 import os
 import pty
 import signal

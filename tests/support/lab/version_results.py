@@ -4,8 +4,6 @@ A passing test writes its result to the directory TEST_RESULTS. If the whole sha
 tools/check adds the result to the shard's record.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

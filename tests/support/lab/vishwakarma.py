@@ -3,8 +3,6 @@
 docs/project/lab.md describes the directory. Only the example changes, not the modules.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Adds pawl-managed add-ons to a simulated cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

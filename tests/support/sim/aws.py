@@ -6,8 +6,6 @@ minutes after registration. Changes are not visible immediately. A lifecycle hoo
 termination of an instance. An instance's ID is its host name.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Plan an upgrade of a simulated cluster, including the checksums that `pawl plan` would pin."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pawl.core.model.binaries import Binaries

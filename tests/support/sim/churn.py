@@ -1,7 +1,5 @@
 """Ordinary changes that application teams and autoscalers make while a simulated upgrade runs."""
 
-from __future__ import annotations
-
 import random
 from math import inf
 

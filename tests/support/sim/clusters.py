@@ -1,7 +1,5 @@
 """Simulated clusters, policies and upgrade targets that many simulator tests start from."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.model.plan import Target

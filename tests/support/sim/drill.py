@@ -5,8 +5,6 @@ and three timeouts differ from the defaults. Each command and its output are pri
 shows them when a test fails.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import io

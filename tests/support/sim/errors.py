@@ -3,8 +3,6 @@
 The healthy run is copied between its steps, so that each case executes only the step that fails.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import AsyncIterator, Callable
 from functools import partial

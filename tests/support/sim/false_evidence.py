@@ -4,8 +4,6 @@ One source refuses connections, hangs until the timeout, returns nothing, or kee
 data of the moment at which the fault began. The results are those of the live adapters.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager

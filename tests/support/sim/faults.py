@@ -1,7 +1,5 @@
 """Injects crashes, pauses and operator actions into simulated runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from pawl.core.engine.effects import Effect

@@ -8,8 +8,6 @@ At each action, the sweep:
 3. pauses, fails and kills the run, and lets an hour pass.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections import Counter
@@ -385,7 +383,7 @@ class Case:
             )
             if "bug in pawl" in ended.why:
                 self._problems.append(ended.why)
-        except* (Crash, Fenced):
+        except* Crash, Fenced:
             pass
         if self.changes_before is None:
             return ["the fault was not injected"]

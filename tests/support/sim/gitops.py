@@ -1,7 +1,5 @@
 """A Git repository and Terraform plans for simulated GitOps upgrades."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The real command and Terraform drivers, with simulated processes that act on simulated groups."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 import weakref

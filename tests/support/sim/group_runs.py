@@ -1,7 +1,5 @@
 """Helpers for simulated runs that replace machines."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Simulated clusters whose machines are in groups."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pawl.core.model.facts import markers

@@ -1,9 +1,7 @@
 """Helpers to plan, run, crash and resume simulated upgrades in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -25,7 +23,6 @@ from support.sim.checksums import plan_with_checksums
 from support.sim.groups import apply_groups
 from support.step_order import out_of_order
 
-T = TypeVar("T")
 FULL_UPGRADE = Target(kubernetes="1.37.0", etcd="3.6.14")
 RUN = "run-1"
 

@@ -1,7 +1,5 @@
 """Simulated clusters with hooks, and the history of their nodes."""
 
-from __future__ import annotations
-
 from typing import Any, get_args
 
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ results are reproducible. Set `down` to make the server unreachable, `empty` to 
 and `takes` to delay range queries.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Simulated clusters that other tools have left partly upgraded, for the convergence sweep."""
 
-from __future__ import annotations
-
 import random
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Inspects the state of a simulated cluster after a run."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from pawl.simulator.cluster import SimCluster

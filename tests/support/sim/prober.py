@@ -1,7 +1,5 @@
 """A fake prober for simulated runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

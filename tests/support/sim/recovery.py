@@ -1,7 +1,5 @@
 """An operator who repairs a simulated cluster only by following pawl's printed advice."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Interrupts simulated upgrades and rolls them back."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Builds simulated clusters with zones, and measures the concurrency of their node upgrades."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from pawl.core.model.events import AnyEvent, StepDone, StepStarted

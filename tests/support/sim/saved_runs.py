@@ -1,7 +1,5 @@
 """Load the simulated upgrades of earlier releases, which tools/save_runs.py has saved."""
 
-from __future__ import annotations
-
 import lzma
 import sqlite3
 from contextlib import closing

@@ -5,8 +5,6 @@ and the report. `make golden` regenerates the files. A commit that changes them 
 the user-facing output changes.
 """
 
-from __future__ import annotations
-
 import io
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The versions and the pawl.yaml for command-line tests against a simulated cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pawl.core.model.settings.config import Config

@@ -1,7 +1,5 @@
 """Gives a test the `Context` of a running step, so that it can check one safety rule at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 from collections.abc import AsyncIterator, Callable

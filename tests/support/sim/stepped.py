@@ -4,8 +4,6 @@ Between two requests, a process is frozen. A test can then read its locks, send 
 the journal or kill it, at a moment that does not depend on the speed of the machine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import multiprocessing

@@ -1,7 +1,5 @@
 """Creates approved plans for tests of maintenance windows and change freezes."""
 
-from __future__ import annotations
-
 from pawl.app.operator_commands import approve
 from pawl.app.planning.goal import Goal
 from pawl.app.planning.plan import plan

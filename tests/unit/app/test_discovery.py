@@ -1,7 +1,5 @@
 """Discovery turns a cluster survey into a pawl.yaml, or explains why pawl cannot upgrade it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A retried job neither hides the problems of earlier runs nor repeats a canceled upgrade."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A retry of `pawl upgrade` continues only a run that does the requested work."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.app.planning.goal import Goal

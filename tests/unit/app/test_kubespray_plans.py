@@ -1,7 +1,5 @@
 """Plans for Kubespray clusters: the choice of releases, the inventory, and local proxies."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """One failed request does not cause a plan or a rollback to be rejected."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import anyio

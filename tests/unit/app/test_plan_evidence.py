@@ -1,7 +1,5 @@
 """The evidence that `pawl plan` collects before planning, using scripted ports."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Sequence

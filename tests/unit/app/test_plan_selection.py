@@ -1,7 +1,5 @@
 """Resolving a plan argument to a stored plan or a file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

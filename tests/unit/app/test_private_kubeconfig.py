@@ -1,7 +1,5 @@
 """A session's child processes keep its cluster when the operator's current context changes."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """The problems of a completed run block other clusters until an operator accepts them."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Names that only a host or the metrics server can confirm."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The state file of an interrupted etcd restore is stored data."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The Markdown runbook of a plan, and the check of the workstation's kubectl."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import anyio

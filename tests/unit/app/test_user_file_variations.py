@@ -1,7 +1,5 @@
 """Each kind of file that users write gives the same result in all of its ordinary variations."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable

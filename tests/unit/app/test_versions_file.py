@@ -1,7 +1,5 @@
 """Reading and changing the versions in a user's Terraform code."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

@@ -1,7 +1,5 @@
 """One hand-edited file contains both the waivers and the release note acknowledgments."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

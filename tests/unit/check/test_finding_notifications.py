@@ -1,7 +1,5 @@
 """`pawl check scan --notify`: routing findings to their owners, and delivery failures."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Choosing the next version: three policies, with fixed release data and dates."""
 
-from __future__ import annotations
-
 import datetime
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Run each input in `tests/cases` through its command and compare with the expected results."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Callable, Iterator

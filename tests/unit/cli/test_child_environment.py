@@ -1,7 +1,5 @@
 """Only pawl's own processes inherit the sudo password."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

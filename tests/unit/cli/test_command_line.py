@@ -1,7 +1,5 @@
 """The CLI as run from a shell: exit codes, standard streams and the "-" argument."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Every command reports the name of an unusable file that pawl.yaml refers to."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

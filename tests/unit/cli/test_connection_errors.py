@@ -1,7 +1,5 @@
 """`pawl plan` reports a connection problem once, with real adapters and closed ports."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

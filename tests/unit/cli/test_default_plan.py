@@ -1,7 +1,5 @@
 """By default, a plan prints only what needs a decision or an action."""
 
-from __future__ import annotations
-
 import functools
 import re
 

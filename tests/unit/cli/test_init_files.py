@@ -1,7 +1,5 @@
 """`pawl init` in a directory that already contains the files of another cluster."""
 
-from __future__ import annotations
-
 import resource
 from pathlib import Path
 

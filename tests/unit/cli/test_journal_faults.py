@@ -1,7 +1,5 @@
 """A corrupt journal or a full disk disables only the commands that need the journal."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """`--context` selects a cluster other than the kubeconfig's current one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import anyio

@@ -1,7 +1,5 @@
 """`tools/lab` without a running lab: errors for unknown names and warnings for ignored settings."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

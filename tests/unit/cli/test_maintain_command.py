@@ -1,7 +1,5 @@
 """The options of `pawl maintain`, and the maintenance options of `pawl plan`."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

@@ -1,7 +1,5 @@
 """`pawl plan`: parsing options, resolving minors to releases, exit codes and files."""
 
-from __future__ import annotations
-
 import json
 from inspect import signature
 from pathlib import Path

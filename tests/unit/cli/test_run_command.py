@@ -1,7 +1,5 @@
 """Run commands against a journal on disk: finished runs are final, and next commands are shown."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

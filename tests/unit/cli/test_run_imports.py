@@ -1,7 +1,5 @@
 """A single-cluster `pawl run` needs none of the PostgreSQL or web UI dependencies."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

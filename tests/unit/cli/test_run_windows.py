@@ -1,7 +1,5 @@
 """`pawl run` outside its maintenance windows, and runs started as separate processes."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """scan and versions use the same pawl.yaml settings and report errors early."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import anyio

@@ -1,7 +1,5 @@
 """`git add -A` stages the operator's files, and none of pawl's keys, journals and snapshots."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The interpreter settings of the short commands change no result."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

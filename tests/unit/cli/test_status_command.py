@@ -1,7 +1,5 @@
 """`pawl status` and its `--watch`, on a terminal and in a pipe."""
 
-from __future__ import annotations
-
 import json
 from types import SimpleNamespace
 

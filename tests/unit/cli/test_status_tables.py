@@ -1,7 +1,5 @@
 """`pawl status` lists unread sources first, followed by health problems."""
 
-from __future__ import annotations
-
 import io
 
 import msgspec

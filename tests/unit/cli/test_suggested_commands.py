@@ -1,7 +1,5 @@
 """Every suggested command works when copied, because it repeats the user's options."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a terminal shows: the live view, the plan overview, rendered Markdown and help."""
 
-from __future__ import annotations
-
 import io
 import re
 

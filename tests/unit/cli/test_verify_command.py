@@ -1,7 +1,5 @@
 """`pawl verify` exits with 3 for missing data and 4 for usage errors. Neither is a verdict."""
 
-from __future__ import annotations
-
 from contextlib import AsyncExitStack
 from types import SimpleNamespace
 from typing import Any

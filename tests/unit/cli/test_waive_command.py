@@ -1,7 +1,5 @@
 """`pawl check waive` writes a waiver that the next plan accepts."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from pathlib import Path

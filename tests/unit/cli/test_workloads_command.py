@@ -1,7 +1,5 @@
 """Exit codes, options and output formats of `pawl check workloads`."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Git queries against repositories in the states that users and hosting services produce."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """How a group's commands are configured and run, and how their output is validated."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The kOps publisher with a fake `kops`. tests/slow/test_kops_command.py runs the real command."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Mapping, Sequence

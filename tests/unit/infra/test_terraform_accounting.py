@@ -1,7 +1,5 @@
 """The assignment of Terraform changes to groups, with attributes that the fake provider lacks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

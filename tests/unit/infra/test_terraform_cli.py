@@ -1,7 +1,5 @@
 """How pawl invokes the Terraform executable and reports its errors."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

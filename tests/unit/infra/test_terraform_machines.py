@@ -1,7 +1,5 @@
 """Finding machines in the plans of providers other than AWS, with hand-written attributes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Which real Terraform plans pawl would apply. support/terraform_plans.py generates them."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """Discovery of Terraform groups, edits of variables files, and unchecked publish commands."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """The fault campaign's checker finds each kind of violation, and only those."""
 
-from __future__ import annotations
-
 import ast
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The fault campaign's clients distinguish one failed API server from an outage."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from support.lab.campaign.clients import poll_balancer

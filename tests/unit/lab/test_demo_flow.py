@@ -1,7 +1,5 @@
 """The demo plans only as often as it must, and reports the duration of each phase."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

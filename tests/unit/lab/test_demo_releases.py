@@ -1,7 +1,5 @@
 """The demo's choice of Kubernetes releases."""
 
-from __future__ import annotations
-
 import pytest
 
 from lab.demo_releases import Choice, choose

@@ -1,7 +1,5 @@
 """An instance of an immutable lab boots only from the object that is in S3 at its launch."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from hashlib import sha512

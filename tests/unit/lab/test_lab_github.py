@@ -1,7 +1,5 @@
 """The lab downloads and verifies CoreDNS instead of building it."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 from pathlib import Path

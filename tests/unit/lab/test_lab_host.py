@@ -1,7 +1,5 @@
 """The lab reverts its changes to the host's kernel."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from lab.machines.host_changes import HostChanges

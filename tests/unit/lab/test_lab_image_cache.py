@@ -1,7 +1,5 @@
 """Pruning of the lab's machine images."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

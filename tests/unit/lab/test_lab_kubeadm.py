@@ -1,7 +1,5 @@
 """The files that make a lab machine a kubeadm node, and the contents of the lab registry."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import tarfile

@@ -1,7 +1,5 @@
 """After a timeout, the lab prints the errors that explain it."""
 
-from __future__ import annotations
-
 from lab.logs import last_errors
 
 REFUSED = "10:00:59 kubelet[80]: E1231 dial tcp 198.18.0.10:6443: connect: connection refused"

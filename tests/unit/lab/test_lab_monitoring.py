@@ -1,7 +1,5 @@
 """The targets, metrics and permissions of the lab's Prometheus."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

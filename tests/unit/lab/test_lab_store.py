@@ -1,7 +1,5 @@
 """Reading lab files while another process changes them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

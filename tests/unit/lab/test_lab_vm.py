@@ -1,7 +1,5 @@
 """The lab uses KVM only on a host with hardware virtualization."""
 
-from __future__ import annotations
-
 import pytest
 
 from lab.machines.vm import accelerators

@@ -1,7 +1,5 @@
 """Waiting for a lab condition retries failed checks and reports the last failure."""
 
-from __future__ import annotations
-
 import pytest
 
 from lab.probe import NotReady, wait

@@ -1,7 +1,5 @@
 """Redaction, the debug log of a run, verbose output and log excerpts."""
 
-from __future__ import annotations
-
 import base64
 import json
 import logging

@@ -1,7 +1,5 @@
 """The cluster lock that is held both locally and in the shared database."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import cast
 

@@ -1,7 +1,5 @@
 """The catalog of findings is complete, and keeps what pawl has published."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Only `describe_changes` claims that a command has changed nothing, because only it checks."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Every child process gets the session's private kubeconfig, unless it is listed here."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

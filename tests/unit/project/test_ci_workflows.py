@@ -1,7 +1,5 @@
 """The shipped CI workflows, as far as they can be tested without GitHub or GitLab."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

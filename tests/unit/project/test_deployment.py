@@ -1,7 +1,5 @@
 """The commands, settings, extras, files and volumes that the deployments refer to all exist."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The documentation matches the code and covers every command and setting."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The YAML examples in the documentation use only settings that exist, with valid values."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Class docstrings describe only arguments that exist. Ruff's DOC102 checks only functions."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

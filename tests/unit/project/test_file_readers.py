@@ -1,7 +1,5 @@
 """Every file that a user provides is read by `pawl.core.user_files`, which limits its size."""
 
-from __future__ import annotations
-
 import ast
 import re
 

@@ -1,7 +1,5 @@
 """Code outside the configuration and the wiring uses capabilities instead of `layout.kind`."""
 
-from __future__ import annotations
-
 import ast
 from typing import get_args, get_type_hints
 

@@ -1,7 +1,5 @@
 """pawl decodes host responses, its cache and journals in several threads at once."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

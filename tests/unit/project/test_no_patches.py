@@ -4,8 +4,6 @@ A patch breaks when code moves, and does not test how the parts fit together. Ma
 parameter with a default, and pass a function as an argument.
 """
 
-from __future__ import annotations
-
 import ast
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Every connection follows docs/reference/proxies.md, which lists the exceptions below."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Each kind of step has one builder, step IDs have no meaning, and a plan is sealed once."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Neither a host stall nor a missing prerequisite lets a test session pass in CI."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

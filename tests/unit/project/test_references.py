@@ -1,7 +1,5 @@
 """Every name in a user's file matches something, or pawl reports it. None blocks a rollback."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

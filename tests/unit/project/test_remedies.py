@@ -3,8 +3,6 @@
 The messages are collected from the source, so remedies that no other test triggers are covered too.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 import shlex

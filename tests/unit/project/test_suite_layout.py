@@ -1,7 +1,5 @@
 """Test modules are independent of each other and of their location in the tree."""
 
-from __future__ import annotations
-
 import re
 
 from support.paths import ROOT, TESTS

@@ -1,7 +1,5 @@
 """Kubernetes YAML has one reader and one writer, because PyYAML's dialect is not kubectl's."""
 
-from __future__ import annotations
-
 import ast
 
 from support.paths import ROOT

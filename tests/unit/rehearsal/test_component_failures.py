@@ -1,7 +1,5 @@
 """A component's failure is explained without values, and is never caused by a busy machine."""
 
-from __future__ import annotations
-
 import functools
 
 import pytest

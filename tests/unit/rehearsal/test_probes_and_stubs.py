@@ -1,7 +1,5 @@
 """The requests that a rehearsal sends, and the responses of its simulated components."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

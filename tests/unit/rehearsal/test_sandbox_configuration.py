@@ -1,7 +1,5 @@
 """The sandbox keeps a cluster's flags and files, except for keys, addresses and host paths."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

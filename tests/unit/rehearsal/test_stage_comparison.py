@@ -1,7 +1,5 @@
 """The comparison of two rehearsal stages reports real differences, and ignores noise."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The verdict and the findings of a whole rehearsal, with scripted API responses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """tools/mutants.py reports exactly the mutants that the tests of a small project do not detect."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

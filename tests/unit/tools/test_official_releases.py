@@ -1,7 +1,5 @@
 """The parts of the check of the official releases that need no internet access."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Facts extracted from a release's source are cached until one of their inputs changes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from release_data.result_cache import cached

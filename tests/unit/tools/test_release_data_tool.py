@@ -1,7 +1,5 @@
 """The maintainer command that regenerates the release data."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """tools/setup and requirements.lock, which a new contributor's first command depends on."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess
@@ -53,7 +51,7 @@ def test_setup_reports_all_missing_prerequisites_together(tmp_path: Path) -> Non
         check=False,
     )
     assert result.returncode == 4
-    for part in ("Python 3.11 or newer", "Linux:", "Debian or Ubuntu", "a writable cache"):
+    for part in ("Python 3.15", "Linux:", "Debian or Ubuntu", "a writable cache"):
         assert part in result.stderr, result.stderr
     assert "Set PAWL_CACHE" in result.stderr
 

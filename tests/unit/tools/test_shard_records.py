@@ -1,7 +1,5 @@
 """A release requires records of its own source."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Every entry in the README's support table links to a recorded run or is listed as untested."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

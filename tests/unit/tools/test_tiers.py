@@ -1,7 +1,5 @@
 """Every test belongs to a tier, every shard has a schedule, and only a stall repeats a part."""
 
-from __future__ import annotations
-
 import re
 import runpy
 from collections import Counter

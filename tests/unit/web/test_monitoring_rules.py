@@ -1,7 +1,5 @@
 """The alert rules and dashboard in deploy/monitoring match the metrics of `pawl serve`."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Access a cluster with only a kubeconfig, without a pawl.yaml."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
@@ -25,6 +23,8 @@ from pawl.core.model.facts.host_config import HostUse
 from pawl.core.model.settings.access import ApiConfig
 from pawl.core.model.settings.config import Config
 from pawl.core.ports.clock import Clock
+lazy from pawl.check.adapters.inventory import LiveInventory
+lazy from pawl.check.adapters.scan import AuditLogReader, LiveScan
 
 
 class KubeconfigCluster:
@@ -51,16 +51,11 @@ class KubeconfigCluster:
     def scan_source(
         self, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs
     ) -> ScanSource:
-        from pawl.check.adapters.scan import AuditLogReader, LiveScan
-
         return LiveScan(self.client, verdicts, logs=AuditLogReader(files=logs.files))
 
     def inventory_source(
         self, state: ClusterState | None, logs: AuditLogs, *, clients: bool = True
     ) -> InventorySource:
-        from pawl.check.adapters.inventory import LiveInventory
-        from pawl.check.adapters.scan import AuditLogReader
-
         return LiveInventory(self.client, logs=AuditLogReader(files=logs.files))
 
 

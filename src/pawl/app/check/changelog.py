@@ -1,7 +1,5 @@
 """Read the release notes between two versions from upstream CHANGELOG files or the release data."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """List a cluster's API clients and add-ons, and check their compatibility with an upgrade."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

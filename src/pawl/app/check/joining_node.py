@@ -1,7 +1,5 @@
 """Generate a joining node's static pods with the target's kubeadm, and validate their flags."""
 
-from __future__ import annotations
-
 from pawl.core.adapters.kube.kubeadm_config import with_etcd_tag
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.host_config import FlagRejection, FlagUse, HostUse

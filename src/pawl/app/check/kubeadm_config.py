@@ -4,8 +4,6 @@
 that runs that command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.check.adapters.manifests.streams import documents_in

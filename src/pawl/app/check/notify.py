@@ -1,10 +1,7 @@
 """Scan a cluster and notify the owners of its findings. Nothing is stored between scans."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -18,9 +15,7 @@ from pawl.check.ports.scan import AuditLogs
 from pawl.core.model.dates import iso_date
 from pawl.core.model.notification import Notification
 from pawl.core.model.plural import abbreviate
-
-if TYPE_CHECKING:
-    from pawl.app.session.complete import Session
+lazy from pawl.app.session.complete import Session
 
 
 async def scan_and_notify(

@@ -4,13 +4,11 @@ All checks are read-only. A data source that fails becomes a finding. Checks tha
 setting skips are listed in the plan.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 import anyio
 from msgspec.structs import replace
@@ -50,10 +48,14 @@ from pawl.core.rules import skew
 from pawl.core.rules.add_ons import schedules, served_minors
 from pawl.core.rules.container_runtime import with_planned_runtimes
 from pawl.core.rules.kubeadm_manifests import KubeadmConfig
-
-if TYPE_CHECKING:
-    from pawl.core.ports.hosts import Runtime
-    from pawl.core.ports.inuse import FlagValidator, HostConfigSnapshot
+lazy from pawl.app.check import kubeadm_config
+lazy from pawl.app.check.scanning import scan_with_state
+lazy from pawl.check.inventory.cloud_controller import skew_findings
+lazy from pawl.check.inventory.inventory import build_inventory, plan_findings
+lazy from pawl.check.scan.rules import plan_findings as scan_findings
+lazy from pawl.check.scan.rules import plan_unread
+lazy from pawl.core.ports.hosts import Runtime
+lazy from pawl.core.ports.inuse import FlagValidator, HostConfigSnapshot
 
 PREFLIGHT_CHECKS = ("scan", "hosts", "binaries", "changelog", "inventory")
 BINARY_UNAVAILABLE = "the binary is neither staged on the hosts nor in the local cache"
@@ -266,10 +268,6 @@ class PreflightCollector:
         minor = str(Minor.parse(target.kubernetes))
         if not minor.startswith("1.") or self.release_data.covered_up_to(minor) is None:
             return (), (), None  # an unknown minor version is reported separately
-        from pawl.app.check import kubeadm_config
-        from pawl.app.check.scanning import scan_with_state
-        from pawl.check.scan.rules import plan_findings, plan_unread
-
         missing_config: tuple[Finding, ...] = ()
         findings: tuple[LintFinding, ...] = ()
         unread: tuple[Unread, ...] = ()
@@ -295,7 +293,7 @@ class PreflightCollector:
                 f for f in findings if not kubeadm_config.is_converted_in_time(f, span[0])
             )
         findings = waivers.mark(findings, self.lint_waivers, iso_date(state.taken_at))[0]
-        return (*missing_config, *plan_findings(findings)), unread, parsed_config
+        return (*missing_config, *scan_findings(findings)), unread, parsed_config
 
     async def _inventory(
         self, state: ClusterState, target: Target, addons: Sequence[Addon]
@@ -305,9 +303,6 @@ class PreflightCollector:
         if "inventory" in self.skipped_checks or covered is None:
             return (), ()
         minor = Minor.parse(covered)
-        from pawl.check.inventory.cloud_controller import skew_findings
-        from pawl.check.inventory.inventory import build_inventory, plan_findings
-
         try:
             facts = await self.session.inventory_source(None, AuditLogs(), clients=False).read()
         except PawlError as error:

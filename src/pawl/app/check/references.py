@@ -3,8 +3,6 @@
 `core/preflight/checks/references.py` has the mechanism, and the rules for names in the cluster.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,11 +1,8 @@
 """Load pawl's data about Kubernetes releases and apply the user's corrections to it, in the same
 way for every command."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from msgspec.structs import asdict
 
@@ -14,9 +11,8 @@ from pawl.core.release_data import add_on_matrix
 from pawl.core.release_data.add_on_matrix import Addon
 from pawl.core.release_data.corrections import Corrections, decode_corrections
 from pawl.core.release_data.store import ReleaseData, default_release_data
-
-if TYPE_CHECKING:
-    from pawl.core.model.settings.config import Config
+lazy from pawl.check.inventory import compat
+lazy from pawl.core.model.settings.config import Config
 
 
 def load_release_data(paths: tuple[Path, ...]) -> ReleaseData:
@@ -49,8 +45,6 @@ def load_addon_table(paths: Iterable[Path | str]) -> tuple[Addon, ...]:
     Raises:
         ConfigError: A file is missing or invalid.
     """
-    from pawl.check.inventory import compat
-
     merged = add_on_matrix.shipped()
     for path in paths:
         merged = compat.merged(read(Path(path), tuple[Addon, ...]), str(path), merged)

@@ -3,8 +3,6 @@
 A system that does not respond causes no finding here, because the run reports its errors.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from pawl.core.adapters.prometheus.server import PrometheusMetrics

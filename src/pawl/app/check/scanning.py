@@ -1,7 +1,5 @@
 """Scan a cluster. Shared by `pawl check scan` and `pawl plan`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol

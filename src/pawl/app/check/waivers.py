@@ -1,7 +1,5 @@
 """Load and update the waivers file, which is shared by all commands that report findings."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -13,6 +11,9 @@ from pawl.core.model.errors import ConfigError
 from pawl.core.model.findings import Code, Trait
 from pawl.core.model.findings.catalog import OBSOLETE
 from pawl.core.model.release_notes import Acknowledgement
+lazy from pawl.check.scan.rules import RULES
+lazy from pawl.core.adapters.yaml_append import append_entry
+lazy from pawl.core.adapters.yaml_file import read
 
 
 class WaiverSet(NamedTuple):
@@ -46,9 +47,6 @@ def load(
     path = given or Path(default)
     if not given and not path.is_file():
         return WaiverSet()
-    from pawl.check.scan.rules import RULES  # It slows down the start of `pawl lint`.
-    from pawl.core.adapters.yaml_file import read
-
     try:
         found = waivers.decode(read(path), str(path), set(Code), RULES, skip_invalid=skip_invalid)
     except ConfigError:
@@ -64,9 +62,6 @@ def add(path: Path, added: Sequence[waivers.Waiver], today: str) -> None:
     Raises:
         ConfigError: A waiver or the existing file is invalid. The file is unchanged.
     """
-    from pawl.core.adapters.yaml_append import append_entry
-    from pawl.core.adapters.yaml_file import read
-
     names = ("code", "subject", "owner", "expires", "reason")
     entries = {waiver: {name: getattr(waiver, name) for name in names} for waiver in added}
     try:
@@ -92,8 +87,6 @@ def load_acknowledgments(path: Path) -> tuple[Acknowledgement, ...]:
     Raises:
         ConfigError: The file or one of its acknowledgments is invalid.
     """
-    from pawl.core.adapters.yaml_file import read
-
     data, key = read(path) if path.is_file() else {}, waivers.ACKNOWLEDGMENTS
     entries = data.get(key) if isinstance(data, dict) else None
     try:
@@ -108,7 +101,5 @@ def acknowledge(path: Path, acknowledgment: Acknowledgement) -> None:
     Raises:
         ConfigError: The existing file is invalid. The file is unchanged.
     """
-    from pawl.core.adapters.yaml_append import append_entry
-
     if acknowledgment not in load_acknowledgments(path):
         append_entry(path, waivers.ACKNOWLEDGMENTS, msgspec.structs.asdict(acknowledgment))

@@ -1,7 +1,5 @@
 """Detect the cluster's API endpoint and whether pawl can control its load balancer."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Sequence

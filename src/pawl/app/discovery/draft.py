@@ -1,7 +1,5 @@
 """Build a draft pawl.yaml from the data that discovery collected."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -4,8 +4,6 @@ With `etcd_events_cluster_enabled`, kubespray installs a second instance, `etcd-
 which uses the same binary.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

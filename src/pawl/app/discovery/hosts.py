@@ -5,8 +5,6 @@ Data that a host reports about itself only describes how its components are inst
 therefore cannot impersonate a control plane node.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.adapters.hosts.api_workers import is_name_of_node

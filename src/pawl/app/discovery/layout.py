@@ -1,7 +1,5 @@
 """Derive the `layout` section of pawl.yaml from how components are installed on the hosts."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Sequence
 from itertools import takewhile

@@ -4,8 +4,6 @@ Every mode of `pawl init` takes its advice from here, so that no refusal recomme
 another mode refuses.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.app.discovery.owners import READ_ONLY_COMMAND_HINTS

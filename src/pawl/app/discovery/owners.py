@@ -1,7 +1,5 @@
 """Detect clusters that another tool manages, and suggest how to upgrade them with that tool."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.model.facts.survey import SurveyedNode

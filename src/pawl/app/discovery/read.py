@@ -1,7 +1,5 @@
 """Inspect a cluster that does not have a pawl.yaml yet. All operations are read-only."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections.abc import Iterable, Sequence

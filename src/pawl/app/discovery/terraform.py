@@ -1,7 +1,5 @@
 """Add the groups of a Terraform root module to a draft pawl.yaml. Nothing is applied."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Callable, Mapping

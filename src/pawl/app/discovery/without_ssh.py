@@ -1,7 +1,5 @@
 """Draft a pawl.yaml from the Kubernetes API alone. All operations are read-only."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import aclosing, suppress

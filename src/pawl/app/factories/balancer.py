@@ -1,21 +1,16 @@
 """Build the adapter for the load balancer in front of the API servers."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from pawl.core.model.endpoints import host_and_port
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.ports.balancer import Balancer
-
-if TYPE_CHECKING:
-    from pawl.app.session.complete import Session
+lazy from pawl.app.session.complete import Session
+lazy from pawl.core.adapters.balancer import HaproxyBalancer, VirtualIpBalancer
+lazy from pawl.infra.aws.balancer import AwsBalancer
+lazy from pawl.infra.aws.targets import ClassicBalancer, TargetGroup
 
 
 def create_load_balancer(session: Session) -> Balancer | None:
     """Return the load balancer adapter, or None if pawl does not control a load balancer."""
-    from pawl.core.adapters.balancer import HaproxyBalancer, VirtualIpBalancer
-
     config, port, hosts = session.config.load_balancer, session.config.api.port, session.hosts
 
     def servers() -> tuple[HostConfig, ...]:
@@ -35,8 +30,5 @@ def create_load_balancer(session: Session) -> Balancer | None:
         case "virtual-ip":
             return VirtualIpBalancer(config, hosts, servers, port)
         case "aws-nlb" | "aws-elb":
-            from pawl.infra.aws.balancer import AwsBalancer
-            from pawl.infra.aws.targets import ClassicBalancer, TargetGroup
-
             target_class = TargetGroup if config.kind == "aws-nlb" else ClassicBalancer
             return AwsBalancer(target_class(session.aws, config.name), hosts, servers, port)

@@ -1,9 +1,6 @@
 """Build the driver and the publisher of each machine group."""
 
-from __future__ import annotations
-
 from functools import partial
-from typing import TYPE_CHECKING
 
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.ports.groups import GroupDriver
@@ -17,9 +14,7 @@ from pawl.infra.kops.publisher import KopsPublisher
 from pawl.infra.publishers import Publisher
 from pawl.infra.terraform_cli.driver import TerraformDriver
 from pawl.infra.terraform_cli.publish import publish_asg
-
-if TYPE_CHECKING:
-    from pawl.app.session.hosts import HostSession
+lazy from pawl.app.session.hosts import HostSession
 
 
 def create_drivers(session: HostSession) -> dict[str, GroupDriver]:

@@ -1,7 +1,5 @@
 """Build the metrics client and the metric checks, as configured in pawl.yaml."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from functools import cached_property

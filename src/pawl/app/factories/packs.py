@@ -1,8 +1,6 @@
 """Build the object that runs a verification pack, which is a file that lists the user's test
 scripts and load tests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from os import PathLike

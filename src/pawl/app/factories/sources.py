@@ -1,9 +1,6 @@
 """Build the live data sources for `pawl check scan` and `pawl check inventory`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from pawl.check.adapters.inventory import LiveInventory, processes
 from pawl.check.adapters.scan import AuditLogReader, LiveScan, storage_versions
@@ -18,9 +15,7 @@ from pawl.check.scan.storage_versions import AtRiskResource
 from pawl.core.adapters.etcd.members import client_url
 from pawl.core.adapters.kube.apiserver import api_server_url
 from pawl.core.model.facts.cluster import ClusterState
-
-if TYPE_CHECKING:
-    from pawl.app.session.complete import Session
+lazy from pawl.app.session.complete import Session
 
 
 def scan_source(

@@ -1,10 +1,7 @@
 """Build a cluster's event journal, lock and availability prober, which store their data in local
 files or in a shared database."""
 
-from __future__ import annotations
-
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from pawl.core.adapters.git_ignore import STATE_FILES, create_ignored
 from pawl.core.adapters.store import FileLock, SqliteJournal
@@ -14,10 +11,12 @@ from pawl.core.model.settings.config import Config
 from pawl.core.ports.journal import Journal
 from pawl.core.ports.lock import LocalLock
 from pawl.core.ports.prober import Prober
-
-if TYPE_CHECKING:
-    from pawl.core.kubeconfig.pinned import PinnedKubeconfig
-    from pawl.postgres.database import Database
+lazy from pawl.core.kubeconfig.pinned import PinnedKubeconfig
+lazy from pawl.core.verify.prober.process import ProberProcess, directory
+lazy from pawl.postgres.database import Database
+lazy from pawl.postgres.journal import PostgresJournal
+lazy from pawl.postgres.lock import PostgresLock
+lazy from pawl.postgres.prober import PostgresProber
 
 
 def state_directory(config: Config) -> Path:
@@ -30,8 +29,6 @@ def open_journal(config: Config) -> Journal:
     if not config.store:
         return SqliteJournal(state_directory(config) / "journal.db")
     database = shared_database(config.store)
-    from pawl.postgres.journal import PostgresJournal
-
     return PostgresJournal(database, config.cluster)
 
 
@@ -40,21 +37,15 @@ def create_lock(config: Config, journal: Journal) -> LocalLock:
     file = state_directory(config) / "lock"
     if not config.store:
         return FileLock(file)
-    from pawl.postgres.lock import PostgresLock
-
     return PostgresLock(file, shared_database(config.store), config.cluster, journal)
 
 
 def create_prober(config: Config, kubeconfig: PinnedKubeconfig) -> Prober:
     """Return the prober that measures a cluster's availability with test requests."""
-    from pawl.core.verify.prober.process import ProberProcess, directory
-
     records_dir = directory(state_directory(config))
     if not config.store:
         return ProberProcess(config, records_dir, holder_identity(), kubeconfig)
     database = shared_database(config.store)
-    from pawl.postgres.prober import PostgresProber
-
     return PostgresProber(
         config, records_dir, database, config.cluster, holder_identity(), kubeconfig
     )

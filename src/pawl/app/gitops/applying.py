@@ -7,8 +7,6 @@ run, or has upgraded the cluster to newer versions outside of Git. A merge that 
 of an unfinished run, or of a completed minor upgrade, rolls that run back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path

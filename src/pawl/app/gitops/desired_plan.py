@@ -1,7 +1,5 @@
 """Plan the upgrade to the versions in an environment's versions file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pawl.app.cluster import Cluster

@@ -1,7 +1,5 @@
 """Query an environment's journal for the upgrade runs that earlier Git merges started."""
 
-from __future__ import annotations
-
 from pawl.app.gitops import versions_file
 from pawl.app.gitops.versions_file import DesiredVersions
 from pawl.core.engine.run_journal import APPROVALS, read_run_state

@@ -3,8 +3,6 @@
 The operator opens and merges the pull request.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -5,8 +5,6 @@ versions are not the cause can accept the metric by name, with a reason. Both ar
 commit message, which becomes the pull request description. Data loss can never be accepted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from pawl.app.cluster import Cluster

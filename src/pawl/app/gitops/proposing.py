@@ -1,7 +1,5 @@
 """Preview what merging a pull request would do to an environment, without changing it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from msgspec.structs import replace

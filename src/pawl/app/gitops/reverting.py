@@ -1,7 +1,5 @@
 """Roll back a run whose version change has been reverted in Git."""
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.app.cluster import Cluster

@@ -4,8 +4,6 @@ A plain apply would publish every group's template at once, and replace the mach
 group together. Such a plan is therefore only checked, and is applied after the upgrade.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

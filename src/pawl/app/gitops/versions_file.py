@@ -3,8 +3,6 @@
 The file is JSON, or a Terraform file that assigns each version as a quoted string.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Warn if a plan installs a release that was rolled back, or whose latest rehearsal failed."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from pawl.app.reporting.report import recent_runs

@@ -1,7 +1,5 @@
 """Refuse changes of etcd's version because of facts that few plans need, and no poll reads."""
 
-from __future__ import annotations
-
 from pawl.app.cluster import Cluster
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState

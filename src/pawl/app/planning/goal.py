@@ -1,7 +1,5 @@
 """The upgrade that an operator requests, and its conversion to the planner's target."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -1,7 +1,5 @@
 """List the chart versions for the upgrades of Helm releases, and check the chosen ones."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Try a plan's changes to the Kubespray inventory in memory, and add their diffs to the plan."""
 
-from __future__ import annotations
-
 import os
 
 from pawl.core.adapters.config.kubespray import InventoryFiles

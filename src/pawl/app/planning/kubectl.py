@@ -1,7 +1,5 @@
 """Read the version of the workstation's kubectl."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

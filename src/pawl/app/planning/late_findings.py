@@ -1,7 +1,5 @@
 """Add findings that are known only after the planner has run."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Add the changes of kubeadm's objects to a plan, with a blocker for each conflict."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.app.cluster import Cluster

@@ -1,7 +1,5 @@
 """Observe the cluster before planning an upgrade or rollback, with one retry."""
 
-from __future__ import annotations
-
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.ports.clock import Clock
 from pawl.core.ports.observer import Observer

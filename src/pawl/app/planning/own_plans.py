@@ -1,7 +1,5 @@
 """Track the plans created on this workstation, so that verifying them needs no replanning."""
 
-from __future__ import annotations
-
 import hashlib
 
 import msgspec

@@ -4,8 +4,6 @@ The first pass refuses an unsafe upgrade before any download, and shows which te
 the plan needs. The second pass has the problems of those templates and the files' checksums.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

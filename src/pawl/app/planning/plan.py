@@ -4,8 +4,6 @@ Planning does not change the cluster. This module reads the planner's inputs, an
 that `passes.compute_plan` makes from them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from itertools import chain

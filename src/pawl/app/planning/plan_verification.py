@@ -7,8 +7,6 @@ plans. It skips this for a plan that this machine made itself (`own_plans`), and
 progress, which was verified when it started (`engine.plan_records`).
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.app.check import waivers

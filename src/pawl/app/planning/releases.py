@@ -1,13 +1,12 @@
 """Resolve a minor version to an exact release."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.version import Minor, Version
 from pawl.core.release_data.rows import Release
 from pawl.core.release_data.store import ReleaseData
+lazy from pawl.check.adapters.manifests import latest_patches
 
 NewestReleases = Mapping[Minor, Version]
 """The newest patch release of each Kubernetes and etcd minor version."""
@@ -19,8 +18,6 @@ def known_releases(tables: ReleaseData) -> tuple[tuple[Release, ...], str]:
     The result of the last `pawl check versions --refresh` overrides the release data unless it is
     older.
     """
-    from pawl.check.adapters.manifests import latest_patches
-
     refreshed = latest_patches.load_cached()
     if refreshed is None or refreshed.day < tables.as_of:
         return tables.releases, tables.as_of

@@ -1,7 +1,5 @@
 """Find out before planning whether the rolling restart of a Deployment can move its pods."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections import defaultdict

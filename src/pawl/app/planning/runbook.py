@@ -1,7 +1,5 @@
 """Export a plan or its refusal as a Markdown runbook, with the owners of the affected objects."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Check the templates that a plan publishes, before the plan is approved."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Plan how a cluster's pods would be moved off their nodes during an upgrade."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,6 +11,7 @@ from pawl.core.drain.planning.scenario import is_only_node, replace_all, upgrade
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.kube.facts import CONTROL_PLANE, Workloads
 from pawl.core.model.settings.policy import PolicyConfig, resolve_node_count
+lazy from pawl.app.wiring import open_session
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,8 +25,6 @@ class WorkloadSnapshot:
 
 async def read_workloads(config: Path | None) -> WorkloadSnapshot:
     """Read the workloads of a cluster from the same source that plans and runs use."""
-    from pawl.app.wiring import open_session
-
     async with open_session(config) as session:
         facts = await session.workloads.read()
         facts = await with_restart_checks(session.kube, facts, [n.name for n in facts.nodes])

@@ -5,8 +5,6 @@ configuration files in `host_config.documents.FILES`, but never key files or the
 configuration.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -3,8 +3,6 @@
 A rehearsal only reads from the cluster, so it takes no lock and can be stopped at any time.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path

@@ -1,11 +1,8 @@
 """Gather the facts from which `cluster_status` derives the state of a cluster. This reads the
 journal and the local processes, and never contacts the cluster."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from itertools import takewhile
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -15,9 +12,7 @@ from pawl.core.decision import approvals
 from pawl.core.decision.cluster_status import ClusterFacts, ClusterStatus, cluster_status
 from pawl.core.model.errors import JournalLost, PawlError
 from pawl.core.model.run_state import ENDED
-
-if TYPE_CHECKING:  # Importing this module loads the entire upgrade engine.
-    from pawl.app.cluster import Cluster
+lazy from pawl.app.cluster import Cluster
 
 UNAPPROVED_PLAN_MAX_AGE = 14 * 86_400.0
 """Age in seconds after which an unapproved plan no longer determines the state."""

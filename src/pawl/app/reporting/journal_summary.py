@@ -4,8 +4,6 @@ An overview shows one status line per cluster, so the summary reads as little as
 first and last events of a finished run, and a plan only when it is needed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from pawl.core.decision import approvals

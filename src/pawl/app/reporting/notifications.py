@@ -6,8 +6,6 @@ Delivered notifications are recorded in the journal, so that they are not repeat
 sender or after a restart.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -15,7 +13,6 @@ from contextlib import asynccontextmanager
 import anyio
 from msgspec.structs import replace
 
-from pawl import __version__
 from pawl.app.reporting.cluster_facts import latest_run_facts, plan_facts
 from pawl.app.reporting.journal_summary import JournalSummary
 from pawl.app.session.complete import Session
@@ -25,9 +22,11 @@ from pawl.core.decision.run_notifications import alert_for, notification
 from pawl.core.engine.concurrent import first_exception
 from pawl.core.engine.run_journal import APPROVALS
 from pawl.core.model.events import Notified
+from pawl.core.model.pawl_version import __version__
 from pawl.core.model.run_state import ENDED
 from pawl.core.model.typed_text import split_typed
 from pawl.output.suggested import with_user_options
+lazy from pawl.check.adapters.notify import build_notifiers
 
 POLL_INTERVAL = 15.0
 """Seconds between checks of whether a run is waiting for an operator."""
@@ -70,8 +69,6 @@ async def notify_status(
     if due := [
         pending for pending in notifications if pending.id not in journal_summary.notifications
     ]:
-        from pawl.check.adapters.notify import build_notifiers
-
         senders = build_notifiers(
             [n for n in config.notifiers if n.runs], agent=f"pawl/{__version__}"
         )

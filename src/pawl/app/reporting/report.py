@@ -1,11 +1,8 @@
 """Build a report on an upgrade run and its user impact from the run's journal and the recorded
 availability probes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 import msgspec
 from anyio import to_thread
@@ -30,9 +27,7 @@ from pawl.core.report.end_state import SKIPPED_NODES
 from pawl.core.report.measured import ProbeResults
 from pawl.core.report.report import Report, baseline_interval, build, measurement_window
 from pawl.core.report.verdict import Result
-
-if TYPE_CHECKING:  # importing this at runtime would load the whole upgrade engine
-    from pawl.app.cluster import Cluster
+lazy from pawl.app.cluster import Cluster
 
 MAX_RUNS_SEARCHED = 10
 """Number of recent runs to search for the run that installed a product's current release."""

@@ -1,7 +1,5 @@
 """Find the upgrade and the rollback runs that belong together in a journal."""
 
-from __future__ import annotations
-
 from pawl.core.engine.run_journal import read_run_outline
 from pawl.core.model.errors import JournalLost, PawlError
 from pawl.core.model.plan import Plan
@@ -37,5 +35,5 @@ def plan_of_run(journal: Journal, run: str) -> Plan | None:
         return journal.plan(read_run_outline(journal, run).plan, past=True)
     except JournalLost:
         raise
-    except (KeyError, PawlError):
+    except KeyError, PawlError:
         return None

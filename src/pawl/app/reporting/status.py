@@ -1,7 +1,5 @@
 """Read the live state of every cluster component."""
 
-from __future__ import annotations
-
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.model.facts.cluster import ClusterState
 

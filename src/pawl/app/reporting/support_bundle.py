@@ -1,7 +1,5 @@
 """Collect redacted diagnostics about a cluster and one run, even if the cluster is down."""
 
-from __future__ import annotations
-
 import io
 import platform
 import tarfile
@@ -13,13 +11,13 @@ from urllib.parse import quote
 import anyio
 import msgspec
 
-from pawl import __version__
 from pawl.app.cluster import Cluster
 from pawl.app.reporting.report import report_on
 from pawl.app.runs.selection import run_or_latest
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.pawl_version import __version__
 from pawl.core.model.redaction import redact, redact_document
 from pawl.core.model.settings.layout import COMPONENTS
 from pawl.core.model.text import escape_controls, single_line

@@ -1,9 +1,7 @@
 """Compare the metrics of workloads on upgraded nodes with those on nodes not yet upgraded."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import ConfigError, Unreachable
@@ -25,9 +23,7 @@ from pawl.core.verify.checks.monitor import (
     split_by_plan,
     split_by_version,
 )
-
-if TYPE_CHECKING:
-    from pawl.app.session.complete import Session
+lazy from pawl.app.session.complete import Session
 
 DEFAULT_LOOKBACK_MINUTES = 30.0
 """Number of minutes of metrics to evaluate if no run has recorded the time at which the first node

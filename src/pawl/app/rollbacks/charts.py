@@ -1,7 +1,5 @@
 """Render the Helm charts that a rollback plan installs, and add the results to the plan."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Read what a rollback starts from: the cluster state, and the records of earlier runs."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from msgspec import Struct
@@ -118,5 +116,5 @@ def journal_run(cluster: ClusterPorts, run: str) -> tuple[Plan, RunState] | None
         return cluster.journal.plan(view.plan, past=True), view
     except JournalLost:
         raise
-    except (KeyError, PawlError):
+    except KeyError, PawlError:
         return None

@@ -1,7 +1,5 @@
 """Supply the planner's inputs for a rollback's target, and check the resulting plan."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

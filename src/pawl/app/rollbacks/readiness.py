@@ -4,8 +4,6 @@ The checks compare the cluster with the release data, and a rehearsal finds the 
 Both only read from the cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec import UNSET

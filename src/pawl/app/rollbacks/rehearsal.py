@@ -1,7 +1,5 @@
 """Rehearse a rollback only once, although its preview, its approval and its start all check it."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 

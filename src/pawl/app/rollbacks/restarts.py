@@ -1,7 +1,5 @@
 """Add the workloads that the old controller manager will restart to a rollback plan."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.app.cluster import Cluster

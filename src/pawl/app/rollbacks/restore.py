@@ -1,7 +1,5 @@
 """Prepare the rollback of last resort, which restores one of a run's etcd snapshots."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from itertools import pairwise
 from pathlib import Path

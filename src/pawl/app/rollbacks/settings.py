@@ -1,7 +1,5 @@
 """Load the configuration of a rollback, which no optional setting or file may block."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache, partial
 from pathlib import Path

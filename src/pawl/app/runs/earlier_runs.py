@@ -1,8 +1,6 @@
 """Check the earlier runs of a cluster, so that a retried job neither hides their problems nor
 repeats an upgrade that was canceled. `pawl approve RUN` accepts a run and lifts both limits."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

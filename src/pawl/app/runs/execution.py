@@ -1,8 +1,6 @@
 """Execute an upgrade plan while running the user's verification checks, probing the cluster's
 availability and handling requests to stop."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from typing import Any

@@ -1,12 +1,9 @@
 """Start each run as a separate process, so that a crash affects neither the web UI nor other
 runs."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from pawl.core.engine.identity import holder_identity, is_alive_locally
 from pawl.core.engine.run_journal import read_run_state
@@ -14,9 +11,7 @@ from pawl.core.model.errors import PawlError
 from pawl.core.model.text import single_line
 from pawl.core.ports.lock import LocalLock
 from pawl.core.verify.prober.process import start_detached
-
-if TYPE_CHECKING:  # Importing this module loads the entire upgrade engine.
-    from pawl.app.cluster import Cluster
+lazy from pawl.app.cluster import Cluster
 
 LOG_FILE = "launched.log"
 """The file in the state directory that contains the output of the last launched process."""

@@ -1,16 +1,12 @@
 """Write a run's debug log, and periodically report what the run is waiting for."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
-from typing import TypeVar
 
 import anyio
 import msgspec
 
-from pawl import __version__
 from pawl.app.cluster import Cluster
 from pawl.app.runs.progress import Progress, RunResult
 from pawl.core.decision.activity import current_activity
@@ -19,11 +15,11 @@ from pawl.core.model import replay, run_state
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import Busy, PawlError
 from pawl.core.model.events import AnyEvent, Detail
+from pawl.core.model.pawl_version import __version__
 from pawl.core.model.plan import Plan
 from pawl.core.model.redaction import redact_document
 from pawl.core.ports.clock import Clock
 
-T = TypeVar("T")
 HEARTBEAT_SECONDS = 2.0
 _STOPPED_EARLY = ("failed", "paused", "interrupted")
 _log = logging.getLogger("pawl.run")
@@ -92,7 +88,7 @@ def _describe(event: AnyEvent) -> str:
     return msgspec.json.encode(redact_document(fields)).decode()
 
 
-async def with_heartbeat(
+async def with_heartbeat[T](
     cluster: Cluster, progress: Progress, phase: str, work: Callable[[Progress], Awaitable[T]]
 ) -> T:
     """Run the function `work`, and periodically report the current activity until it ends. `phase`

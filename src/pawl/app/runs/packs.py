@@ -6,8 +6,6 @@ the exit code if it fails afterward. A check that cannot be executed is an error
 a pass: it blocks the run beforehand, and pauses it if the check has passed before.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import Callable, Iterator, Sequence

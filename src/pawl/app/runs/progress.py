@@ -1,7 +1,5 @@
 """The result of a run, and the callbacks that report its progress to a terminal or program."""
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.engine.run_journal import RunListener

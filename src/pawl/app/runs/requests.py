@@ -4,12 +4,9 @@ A run exists only once its process holds the cluster. Before that, the process c
 approval or a maintenance window, and only its request shows that the plan will start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from pawl.app.runs.launch import has_live_runner, launch_output
 from pawl.core.decision.cluster_status import Runner
@@ -19,9 +16,7 @@ from pawl.core.model.errors import Busy, JournalLost, PawlError
 from pawl.core.model.events import PlanCanceled, RequestState, StartRequested
 from pawl.core.model.plan_history import PlanHistory
 from pawl.core.model.run_state import WAITING, RunState
-
-if TYPE_CHECKING:  # Importing this module loads the entire upgrade engine.
-    from pawl.app.cluster import Cluster
+lazy from pawl.app.cluster import Cluster
 
 HANDOVER_SECONDS = 30.0
 """The longest wait for the exit of a process that has stopped its run."""
@@ -63,7 +58,7 @@ def requesting(cluster: Cluster, digest: str, run: str) -> Iterator[None]:
     record_request(cluster, digest, epoch)
     try:
         yield
-    except (Busy, JournalLost):  # Another process has the cluster, or nothing can be recorded.
+    except Busy, JournalLost:  # Another process has the cluster, or nothing can be recorded.
         raise
     except PawlError as error:
         with suppress(JournalLost):

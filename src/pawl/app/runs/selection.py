@@ -1,7 +1,5 @@
 """Resolve a plan digest, plan file or run ID from the command line to a plan and a run."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

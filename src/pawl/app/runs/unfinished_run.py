@@ -1,7 +1,5 @@
 """Find and describe a cluster's unfinished run, which may belong to another workstation."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pawl.app.cluster import Cluster

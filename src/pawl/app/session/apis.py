@@ -1,34 +1,41 @@
 """The part of a session that reaches the etcd and Kubernetes APIs."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from functools import cached_property, partial
 from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from pawl.app.session.hosts import HostSession
 from pawl.core.model.errors import ConfigError
-
-if TYPE_CHECKING:
-    from pawl.check.changelog.facts import ApiFacts
-    from pawl.core.adapters.etcd.gateway import Gateway
-    from pawl.core.adapters.kube import KubeClient
-    from pawl.core.adapters.kube.list_cache import ListCache
-    from pawl.core.adapters.transports import TransportFactory
-    from pawl.core.engine.lease_watch import LeaseWatch
-    from pawl.core.kubeconfig.login import Login
-    from pawl.core.model.facts.cluster import EtcdMember
-    from pawl.core.ports.add_ons import AddOns
-    from pawl.core.ports.etcd import Etcd
-    from pawl.core.ports.hooks import Hooks
-    from pawl.core.ports.hosts import Kubeadm
-    from pawl.core.ports.kube import Kube, LeaderLeases
-    from pawl.core.ports.pod_network import PodNetwork
-    from pawl.core.ports.temporary_changes import TemporaryChanges
-    from pawl.core.ports.workloads import WorkloadReader
-    from pawl.core.verify.checks.pack_runner import PackRunner
+lazy from pawl.app.factories.packs import pack_runner
+lazy from pawl.check.adapters.api_facts import api_facts
+lazy from pawl.check.changelog.facts import ApiFacts
+lazy from pawl.core.adapters.add_ons import LiveAddOns
+lazy from pawl.core.adapters.etcd import EtcdReader, GatewayEtcd
+lazy from pawl.core.adapters.etcd.gateway import Gateway
+lazy from pawl.core.adapters.hooks import LiveHooks
+lazy from pawl.core.adapters.hosts.forwarded import SshTunnelTransport
+lazy from pawl.core.adapters.kube import ApiHolders, ApiKube, ApiLease, KubeClient
+lazy from pawl.core.adapters.kube.child_kubeconfig import ChildKubeconfig
+lazy from pawl.core.adapters.kube.list_cache import ListCache
+lazy from pawl.core.adapters.kube.pod_network import ApiPodNetwork
+lazy from pawl.core.adapters.kube.temporary_changes import ApiTemporaryChanges
+lazy from pawl.core.adapters.kube.workloads import ApiWorkloads
+lazy from pawl.core.adapters.kubeadm.port import LiveKubeadm
+lazy from pawl.core.adapters.observer.live import api_urls
+lazy from pawl.core.adapters.transports import TransportFactory, default_transport
+lazy from pawl.core.engine.lease_watch import LeaseWatch
+lazy from pawl.core.kubeconfig.login import Login
+lazy from pawl.core.model.facts.cluster import EtcdMember
+lazy from pawl.core.ports.add_ons import AddOns
+lazy from pawl.core.ports.etcd import Etcd
+lazy from pawl.core.ports.hooks import Hooks
+lazy from pawl.core.ports.hosts import Kubeadm
+lazy from pawl.core.ports.kube import Kube, LeaderLeases
+lazy from pawl.core.ports.pod_network import PodNetwork
+lazy from pawl.core.ports.temporary_changes import TemporaryChanges
+lazy from pawl.core.ports.workloads import WorkloadReader
+lazy from pawl.core.verify.checks.pack_runner import PackRunner
 
 MISSING_ETCD = "etcd: is missing; add `endpoints`, `ca`, `cert` and `key`"
 LIST_TIMEOUT_SECONDS = 30.0
@@ -42,18 +49,12 @@ class ApiSession(HostSession):
     def _transport(self) -> TransportFactory:
         """Return the transport for etcd and Kubernetes API requests: direct or tunneled over
         SSH."""
-        from pawl.core.adapters.transports import default_transport
-
         if not self.config.uses_ssh_tunnel:
             return default_transport
-        from pawl.core.adapters.hosts.forwarded import SshTunnelTransport
-
         return partial(SshTunnelTransport, self.connections)
 
     @cached_property
     def gateway(self) -> Gateway:
-        from pawl.core.adapters.etcd import Gateway
-
         if self.config.etcd is None:
             raise ConfigError(str(self.path), [MISSING_ETCD])
         gateway = Gateway(self.config.etcd, self.config.policy.timeouts.read, self._transport)
@@ -62,15 +63,11 @@ class ApiSession(HostSession):
 
     @cached_property
     def etcd(self) -> Etcd:
-        from pawl.core.adapters.etcd import GatewayEtcd
-
         port = self.config.etcd_port
         return GatewayEtcd(self.gateway, lambda: self.inventory.with_role("etcd"), port)
 
     async def etcd_members(self) -> tuple[EtcdMember, ...]:
         """Return the status of the etcd members, without reading their hosts."""
-        from pawl.core.adapters.etcd import EtcdReader
-
         await self.inventory.refresh()  # Members may run on the machines of a group.
         reader = EtcdReader(self.gateway, self.config.etcd_port)
         members, _ = await reader.read(self.inventory.with_role("etcd"))
@@ -78,8 +75,6 @@ class ApiSession(HostSession):
 
     @cached_property
     def _list_cache(self) -> ListCache:
-        from pawl.core.adapters.kube.list_cache import ListCache
-
         return ListCache()
 
     def cached_lists(self) -> AbstractContextManager[None]:
@@ -97,15 +92,10 @@ class ApiSession(HostSession):
 
     @cached_property
     def _kube_login(self) -> Login:
-        from pawl.core.kubeconfig.login import Login
-
         return Login(self._pinned_kubeconfig.context)
 
     def _client(self, seconds: float) -> KubeClient:
         """Return a new Kubernetes API client with a per-request timeout of `seconds`."""
-        from pawl.core.adapters.kube import KubeClient
-        from pawl.core.adapters.observer.live import api_urls
-
         api = self.config.api
         client = KubeClient(
             self._kube_login,
@@ -122,8 +112,6 @@ class ApiSession(HostSession):
     @cached_property
     def _child_kubeconfig(self) -> PathLike[str]:
         """Return `kubeconfig` with the failover to the individual API servers."""
-        from pawl.core.adapters.kube.child_kubeconfig import ChildKubeconfig
-
         if self.config.simulator:
             return self.kubeconfig
         name = self.config.api.tls_server_name
@@ -131,14 +119,10 @@ class ApiSession(HostSession):
 
     @cached_property
     def kube(self) -> Kube:
-        from pawl.core.adapters.kube import ApiKube
-
         return ApiKube(self.kube_client)
 
     @cached_property
     def add_ons(self) -> AddOns:
-        from pawl.core.adapters.add_ons import LiveAddOns
-
         return LiveAddOns(
             self.kube_client,
             directory=self.path.resolve().parent,
@@ -149,14 +133,10 @@ class ApiSession(HostSession):
 
     @cached_property
     def pod_network(self) -> PodNetwork:
-        from pawl.core.adapters.kube.pod_network import ApiPodNetwork
-
         return ApiPodNetwork(self.kube_client)
 
     @cached_property
     def hooks(self) -> Hooks:
-        from pawl.core.adapters.hooks import LiveHooks
-
         return LiveHooks(
             self.hosts,
             directory=self.path.resolve().parent,
@@ -167,40 +147,27 @@ class ApiSession(HostSession):
 
     @cached_property
     def holders(self) -> LeaderLeases:
-        from pawl.core.adapters.kube import ApiHolders
-
         return ApiHolders(self.kube_client, self.clock)
 
     @cached_property
     def lease(self) -> LeaseWatch:
-        from pawl.core.adapters.kube import ApiLease
-        from pawl.core.engine.lease_watch import LeaseWatch
-
         return LeaseWatch(ApiLease(self.kube_client, self.clock))
 
     @cached_property
     def temporary_changes(self) -> TemporaryChanges:
-        from pawl.core.adapters.kube.temporary_changes import ApiTemporaryChanges
-
         return ApiTemporaryChanges(self.kube_client)
 
     @cached_property
     def workloads(self) -> WorkloadReader:
-        from pawl.core.adapters.kube.workloads import ApiWorkloads
-
         return ApiWorkloads(self.kube_client)
 
     async def api_facts(self) -> ApiFacts:
         """Read the cluster settings that determine which Kubernetes release notes apply from the
         Kubernetes API."""
-        from pawl.check.adapters.api_facts import api_facts
-
         return await api_facts(self.kube_client)
 
     @cached_property
     def kubeadm(self) -> Kubeadm | None:
-        from pawl.core.adapters.kubeadm.port import LiveKubeadm
-
         layout, timeouts = self.config.layout, self.config.policy.timeouts
         if layout.kind != "kubeadm":
             return None
@@ -211,6 +178,4 @@ class ApiSession(HostSession):
         return tuple(self.load_pack_runner(Path(p)) for p in self.config.policy.packs)
 
     def load_pack_runner(self, path: Path) -> PackRunner:
-        from pawl.app.factories.packs import pack_runner
-
         return pack_runner(path, self.config, lambda: self.kube_client, self._child_kubeconfig)

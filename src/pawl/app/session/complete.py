@@ -1,28 +1,36 @@
 """The complete cluster session, which adds the adapters that need both SSH and API access."""
 
-from __future__ import annotations
-
 from functools import cached_property
-from typing import TYPE_CHECKING
 
 from pawl.app.session.apis import ApiSession
 from pawl.core.model.plan import Plan
-
-if TYPE_CHECKING:
-    from pawl.app.factories.measuring import MetricsWiring
-    from pawl.check.ports.inventory import InventorySource
-    from pawl.check.ports.scan import AuditLogs, ObjectSource, ScanSource
-    from pawl.check.scan.api_verdicts import ApiVerdicts
-    from pawl.core.model.facts.cluster import ClusterState
-    from pawl.core.model.facts.host_config import HostUse
-    from pawl.core.model.findings import Finding
-    from pawl.core.model.waivers import Waiver
-    from pawl.core.ports.balancer import Balancer
-    from pawl.core.ports.inuse import HostConfigSnapshot
-    from pawl.core.ports.kubespray import KubesprayInventory
-    from pawl.core.ports.observer import Observer
-    from pawl.core.verify.checks.monitor import MetricCheckSetup
-    from pawl.core.verify.checks.silencing import SilenceSetup
+lazy from pawl.app.check.references import local_findings
+lazy from pawl.app.check.remote_references import host_findings, metrics_findings
+lazy from pawl.app.check.waivers import load as load_waivers
+lazy from pawl.app.factories import sources
+lazy from pawl.app.factories.balancer import create_load_balancer
+lazy from pawl.app.factories.measuring import MetricsWiring
+lazy from pawl.app.rollbacks.readiness import check_again
+lazy from pawl.check.ports.inventory import InventorySource
+lazy from pawl.check.ports.scan import AuditLogs, ObjectSource, ScanSource
+lazy from pawl.check.scan.api_verdicts import ApiVerdicts
+lazy from pawl.core.adapters.config.kubespray import InventoryFiles
+lazy from pawl.core.adapters.etcd import EtcdReader
+lazy from pawl.core.adapters.hosts import HostReader
+lazy from pawl.core.adapters.hosts.inuse import UseReader
+lazy from pawl.core.adapters.observer import LiveObserver
+lazy from pawl.core.adapters.observer.host_usage import read_host_usage
+lazy from pawl.core.model.facts.cluster import ClusterState
+lazy from pawl.core.model.facts.host_config import HostUse
+lazy from pawl.core.model.findings import Finding
+lazy from pawl.core.model.waivers import Waiver
+lazy from pawl.core.ports.balancer import Balancer
+lazy from pawl.core.ports.inuse import HostConfigSnapshot
+lazy from pawl.core.ports.kubespray import KubesprayInventory
+lazy from pawl.core.ports.observer import Observer
+lazy from pawl.core.verify.checks.monitor import MetricCheckSetup
+lazy from pawl.core.verify.checks.silencing import SilenceSetup
+lazy from pawl.rehearsal.launcher import sandbox_blocker
 
 
 class Session(ApiSession):
@@ -32,27 +40,19 @@ class Session(ApiSession):
     @cached_property
     def balancer(self) -> Balancer | None:
         """Return the load balancer adapter, or None if pawl does not control a load balancer."""
-        from pawl.app.factories.balancer import create_load_balancer
-
         return create_load_balancer(self)
 
     @property
     def waivers(self) -> tuple[Waiver, ...]:
-        from pawl.app.check.waivers import load as load_waivers
-
         return load_waivers(self.config.findings.waivers, skip_invalid=True).by_code
 
     @property
     def kubespray(self) -> KubesprayInventory | None:
-        from pawl.core.adapters.config.kubespray import InventoryFiles
-
         config = self.config.kubespray
         return InventoryFiles(config) if config and config.inventory else None
 
     @cached_property
     def measuring(self) -> MetricsWiring:
-        from pawl.app.factories.measuring import MetricsWiring
-
         return MetricsWiring(self.config, lambda: self.journal, self.clock, self._stack)
 
     @property
@@ -65,10 +65,6 @@ class Session(ApiSession):
 
     @cached_property
     def observer(self) -> Observer:
-        from pawl.core.adapters.etcd import EtcdReader
-        from pawl.core.adapters.hosts import HostReader
-        from pawl.core.adapters.observer import LiveObserver
-
         config, seconds = self.config, self.config.policy.timeouts.ssh
         data, now = config.etcd_data_dir, self.clock.now
         return LiveObserver(
@@ -87,9 +83,6 @@ class Session(ApiSession):
     async def read_host_usage(self) -> tuple[HostConfigSnapshot, ...]:
         """Return the flags and features in use on each host, together with the configuration files
         that are needed to test new binaries against them."""
-        from pawl.core.adapters.hosts.inuse import UseReader
-        from pawl.core.adapters.observer.host_usage import read_host_usage
-
         seconds = self.config.policy.timeouts.ssh
         reader = UseReader(self.connections, self.config.layout, seconds)
         over_ssh = reader.read if self.config.ssh else None
@@ -102,26 +95,17 @@ class Session(ApiSession):
     def scan_source(
         self, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs
     ) -> ScanSource:
-        from pawl.app.factories import sources
-
         return sources.scan_source(self, verdicts, state, logs)
 
     def object_source(self, state: ClusterState, host: str) -> ObjectSource:
-        from pawl.app.factories import sources
-
         return sources.object_source(self, state, host)
 
     async def rollback_findings(
         self, state: ClusterState, plan: Plan, *, rehearse: bool
     ) -> tuple[list[Finding], str]:
-        from pawl.app.rollbacks.readiness import check_again
-
         return await check_again(self, plan, state, rehearse=rehearse)
 
     async def unmatched_names(self, state: ClusterState, plan: Plan) -> tuple[Finding, ...]:
-        from pawl.app.check.references import local_findings
-        from pawl.app.check.remote_references import host_findings, metrics_findings
-
         found = list(local_findings(self.config, self.path, state.hosts))
         if plan.hooks:
             found += await host_findings(self.config, plan, state, self.hosts)
@@ -130,13 +114,9 @@ class Session(ApiSession):
         return tuple(dict.fromkeys(found))
 
     def sandbox_blocker(self) -> str | None:
-        from pawl.rehearsal.launcher import sandbox_blocker
-
         return sandbox_blocker()
 
     def inventory_source(
         self, state: ClusterState | None, logs: AuditLogs, *, clients: bool = True
     ) -> InventorySource:
-        from pawl.app.factories import sources
-
         return sources.inventory_source(self, state, logs, clients=clients)

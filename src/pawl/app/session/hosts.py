@@ -1,25 +1,25 @@
 """The part of a session that reaches machines, through their groups and over SSH."""
 
-from __future__ import annotations
-
 import contextlib
 import resource
 from collections.abc import Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING
 
 from pawl.app.session.local import LocalSession
-
-if TYPE_CHECKING:
-    from pawl.core.adapters.hosts import Connections, Inventory, SshHosts
-    from pawl.core.ports.cloud import CloudAccess
-    from pawl.core.ports.groups import GroupDriver
-    from pawl.core.ports.hosts import Runtime
-    from pawl.core.ports.inuse import FlagValidator
-    from pawl.core.ports.templates import Templates
-    from pawl.infra.publishers import Publisher
-    from pawl.infra.terraform_cli.command import Terraform
-    from pawl.infra.terraform_cli.root_module import RootModule
+lazy from pawl.app.factories.groups import create_drivers, create_publishers
+lazy from pawl.core.adapters.etcd.endpoints import EtcdEndpoints
+lazy from pawl.core.adapters.hosts import Connections, Inventory, SshHosts, StaticPods, Units
+lazy from pawl.core.adapters.hosts.flag_validator import BinaryFlagValidator
+lazy from pawl.core.adapters.hosts.sudo import read_password
+lazy from pawl.core.ports.cloud import CloudAccess
+lazy from pawl.core.ports.groups import GroupDriver
+lazy from pawl.core.ports.hosts import Runtime
+lazy from pawl.core.ports.inuse import FlagValidator
+lazy from pawl.core.ports.templates import Templates
+lazy from pawl.infra.aws.access import AwsAccess
+lazy from pawl.infra.publishers import GroupTemplates, Publisher
+lazy from pawl.infra.terraform_cli.command import Terraform
+lazy from pawl.infra.terraform_cli.root_module import RootModule
 
 
 def raise_open_file_limit() -> None:
@@ -36,20 +36,14 @@ class HostSession(LocalSession):
 
     @cached_property
     def groups(self) -> Mapping[str, GroupDriver]:
-        from pawl.app.factories.groups import create_drivers
-
         return create_drivers(self)
 
     @cached_property
     def publishers(self) -> Mapping[str, Publisher]:
-        from pawl.app.factories.groups import create_publishers
-
         return create_publishers(self)
 
     @cached_property
     def root_modules(self) -> list[RootModule]:
-        from pawl.infra.terraform_cli.root_module import RootModule
-
         roots = dict.fromkeys(g.terraform.root for g in self.config.groups if g.terraform)
         return [
             RootModule(root, self.config, self.state_dir, self.child_environment(root.environment))
@@ -58,8 +52,6 @@ class HostSession(LocalSession):
 
     @cached_property
     def templates(self) -> Templates | None:
-        from pawl.infra.publishers import GroupTemplates
-
         directory = self.path.resolve().parent
         return GroupTemplates(
             self.config, directory, self.root_modules, self.groups, self.publishers
@@ -68,8 +60,6 @@ class HostSession(LocalSession):
     @cached_property
     def infrastructure(self) -> Terraform | None:
         """The Terraform module that is applied after a merge; None without one."""
-        from pawl.infra.terraform_cli.command import Terraform
-
         modules = (self.config.gitops.terraform, *(g.terraform for g in self.config.groups))
         if (config := next(filter(None, modules), None)) is None:
             return None
@@ -81,15 +71,10 @@ class HostSession(LocalSession):
 
     @cached_property
     def cloud(self) -> CloudAccess | None:
-        from pawl.infra.aws.access import AwsAccess
-
         return AwsAccess(self.aws, self.config) if self.config.groups or self._uses_aws else None
 
     @cached_property
     def inventory(self) -> Inventory:
-        from pawl.core.adapters.etcd.endpoints import EtcdEndpoints
-        from pawl.core.adapters.hosts import Inventory
-
         config = self.config
         grouped = any(group.role == "etcd" for group in config.groups)
         urls = config.etcd.endpoints if config.etcd else ()
@@ -98,9 +83,6 @@ class HostSession(LocalSession):
 
     @cached_property
     def connections(self) -> Connections:
-        from pawl.core.adapters.hosts import Connections
-        from pawl.core.adapters.hosts.sudo import read_password
-
         raise_open_file_limit()
         ssh, timeouts = self.config.ssh, self.config.policy.timeouts
         password = read_password(ssh, self.config.cluster) if ssh else ""
@@ -115,14 +97,10 @@ class HostSession(LocalSession):
 
     @cached_property
     def hosts(self) -> SshHosts:
-        from pawl.core.adapters.hosts import SshHosts
-
         return SshHosts(self.connections, self.config.layout, self.config.policy.timeouts)
 
     @cached_property
     def runtime(self) -> Runtime:
-        from pawl.core.adapters.hosts import StaticPods, Units
-
         config, balancer = self.config, self.config.load_balancer
         arguments = self.hosts, config.layout, config.policy.timeouts
         packages = bool(config.artifacts.containerd_packages)
@@ -133,6 +111,4 @@ class HostSession(LocalSession):
 
     @cached_property
     def flag_validator(self) -> FlagValidator:
-        from pawl.core.adapters.hosts.flag_validator import BinaryFlagValidator
-
         return BinaryFlagValidator(self.artifacts, self.inventory.all())

@@ -3,14 +3,13 @@
 A run must never use this fallback, because it journals every change before it makes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, cast
 
 from pawl.core.model.errors import JournalLost
 from pawl.core.ports.journal import Journal
+lazy from pawl.simulator.journal import MemoryJournal
 
 
 class JournalFallback:
@@ -36,8 +35,6 @@ class JournalFallback:
                 try:
                     return getattr(stored(), method)(*args, **kwargs)
                 except JournalLost as error:
-                    from pawl.simulator.journal import MemoryJournal
-
                     self._report(error)
                     self.error, self._substitute = error, MemoryJournal()
             return getattr(self._substitute, method)(*args, **kwargs)

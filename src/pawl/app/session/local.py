@@ -1,28 +1,29 @@
 """The part of a session that needs no connection to the cluster."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection
 from contextlib import AbstractContextManager, AsyncExitStack
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from pawl.core.model.environment import NO_CLUSTER, for_cluster
 from pawl.core.model.settings.config import Config
-
-if TYPE_CHECKING:
-    from pawl.app.session.journal_fallback import JournalFallback
-    from pawl.core.adapters.config.schedule_file import ScheduleFile
-    from pawl.core.kubeconfig.pinned import PinnedKubeconfig
-    from pawl.core.ports.artifacts import Artifacts
-    from pawl.core.ports.clock import Clock
-    from pawl.core.ports.journal import Journal, OwnPlans
-    from pawl.core.ports.lock import LocalLock
-    from pawl.core.ports.prober import Prober
-    from pawl.infra.aws.api import BotoClient
-    from pawl.infra.git import Git
+lazy from pawl.app.factories.store import create_lock, create_prober, open_journal, state_directory
+lazy from pawl.app.session.journal_fallback import JournalFallback
+lazy from pawl.core.adapters.artifacts.factory import artifact_store
+lazy from pawl.core.adapters.clock import SystemClock
+lazy from pawl.core.adapters.config.schedule_file import ScheduleFile
+lazy from pawl.core.adapters.store import SqliteJournal
+lazy from pawl.core.adapters.store.own_plans import OwnPlanFiles
+lazy from pawl.core.kubeconfig.pinned import PinnedKubeconfig
+lazy from pawl.core.ports.artifacts import Artifacts
+lazy from pawl.core.ports.clock import Clock
+lazy from pawl.core.ports.journal import Journal, OwnPlans
+lazy from pawl.core.ports.lock import LocalLock
+lazy from pawl.core.ports.prober import Prober
+lazy from pawl.infra.aws.api import BotoClient
+lazy from pawl.infra.git import Git
+lazy from pawl.output.logs import log_to_file
 
 
 class LocalSession:
@@ -47,8 +48,6 @@ class LocalSession:
     def state_dir(self) -> Path:
         """Return the state directory, which contains this cluster's journal and the records of its
         upgrade runs. It is created on first use."""
-        from pawl.app.factories.store import state_directory
-
         return state_directory(self.config)
 
     def read_schedule(self) -> None:
@@ -58,14 +57,10 @@ class LocalSession:
 
     def debug_log(self, run: str) -> AbstractContextManager[Path]:
         """Write the run's debug log during the block, and yield its path."""
-        from pawl.output.logs import log_to_file
-
         return log_to_file(self.state_dir, run)
 
     @cached_property
     def _pinned_kubeconfig(self) -> PinnedKubeconfig:
-        from pawl.core.kubeconfig.pinned import PinnedKubeconfig
-
         pinned = PinnedKubeconfig(Path(self.config.api.kubeconfig), self.config.api.endpoint)
         self._stack.callback(pinned.close)
         return pinned
@@ -84,8 +79,6 @@ class LocalSession:
     @cached_property
     def aws(self) -> BotoClient:
         """Return the client that all of this process's AWS calls share."""
-        from pawl.infra.aws.api import BotoClient
-
         return BotoClient(self.config.aws.region)
 
     @property
@@ -101,8 +94,6 @@ class LocalSession:
 
     @cached_property
     def clock(self) -> Clock:
-        from pawl.core.adapters.clock import SystemClock
-
         return SystemClock()
 
     @cached_property
@@ -113,9 +104,6 @@ class LocalSession:
 
     @cached_property
     def _stored_journal(self) -> Journal:
-        from pawl.app.factories.store import open_journal
-        from pawl.core.adapters.store import SqliteJournal
-
         journal = open_journal(self.config)
         if isinstance(journal, SqliteJournal):
             self._stack.callback(journal.close)
@@ -123,31 +111,21 @@ class LocalSession:
 
     @cached_property
     def own_plans(self) -> OwnPlans:
-        from pawl.core.adapters.store.own_plans import OwnPlanFiles
-
         return OwnPlanFiles(self.state_dir / "own-plans")
 
     @cached_property
     def lock(self) -> LocalLock:
-        from pawl.app.factories.store import create_lock
-
         return create_lock(self.config, self.journal)
 
     @cached_property
     def prober(self) -> Prober:
-        from pawl.app.factories.store import create_prober
-
         return create_prober(self.config, self._pinned_kubeconfig)
 
     @cached_property
     def repository(self) -> Git:
-        from pawl.infra.git import Git
-
         return Git(self.path.parent)
 
     @cached_property
     def artifacts(self) -> Artifacts:
-        from pawl.core.adapters.artifacts.factory import artifact_store
-
         kubelet = self.config.layout.kubelet
         return artifact_store(self.config.artifacts, kubelet=kubelet).artifacts

@@ -1,7 +1,5 @@
 """Create the directory of `pawl demo`: a pawl.yaml and a simulated kubeadm cluster."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

@@ -6,8 +6,6 @@ simulated cluster is stored in a file. Only the process that holds the lock writ
 journal event, so the journal never records a change that a crash can lose.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable

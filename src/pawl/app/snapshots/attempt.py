@@ -4,8 +4,6 @@ Every attempt is a new restore with its own cluster token, for the members that 
 Later releases of pawl must be able to read this file, so new fields need defaults.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec
@@ -48,7 +46,7 @@ class AttemptFile:
     def read(self) -> Attempt | None:
         try:
             return decode_json(self._path.read_bytes(), Attempt)
-        except (FileNotFoundError, msgspec.DecodeError):
+        except FileNotFoundError, msgspec.DecodeError:
             return None
 
     def write(self, attempt: Attempt) -> None:

@@ -1,7 +1,5 @@
 """Save and inspect snapshots, and inspect the etcd data that a restore would replace."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import mmap
@@ -10,7 +8,6 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -23,9 +20,7 @@ from pawl.core.model.errors import ConfigError, Refused, StepFailed, Unreachable
 from pawl.core.model.text import single_line
 from pawl.core.planning.rollback.restore import Member
 from pawl.core.ports.etcd import Etcd, Snapshot
-
-if TYPE_CHECKING:
-    from pawl.app.session.complete import Session
+lazy from pawl.app.session.complete import Session
 
 _NAMESPACE_KEY = "/namespaces/kube-system\x10"
 """The end of the namespace's key with any `--etcd-prefix`, and the protobuf tag that follows the

@@ -11,12 +11,9 @@ A restore is not a plan, because it never resumes at a step: until etcd is verif
 starts over with the members that exist then.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
@@ -44,9 +41,7 @@ from pawl.core.planning.rollback import restore as restore_procedure
 from pawl.core.planning.rollback.restore import RestoredVersions, RestoreStep
 from pawl.core.ports.lock import LockRecord
 from pawl.core.rules import outages
-
-if TYPE_CHECKING:
-    from pawl.app.session.complete import Session
+lazy from pawl.app.session.complete import Session
 
 
 class RestoreResult(msgspec.Struct, frozen=True, kw_only=True):

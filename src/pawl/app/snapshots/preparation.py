@@ -1,9 +1,6 @@
 """Check an etcd snapshot and the hosts, and decide how to restore it. This changes nothing."""
 
-from __future__ import annotations
-
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
@@ -20,9 +17,7 @@ from pawl.core.model.version import Version
 from pawl.core.planning.rollback import manual_restore
 from pawl.core.planning.rollback import restore as restore_procedure
 from pawl.core.planning.rollback.restore import Restore, RestoredVersions
-
-if TYPE_CHECKING:
-    from pawl.app.session.complete import Session
+lazy from pawl.app.session.complete import Session
 
 
 class PreparedRestore(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,21 +1,17 @@
 """Progress messages for the snapshot commands, which have no run and no live view."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from itertools import count
-from typing import TypeVar
 
 import anyio
 
 from pawl.core.engine.concurrent import with_background_task
 
-T = TypeVar("T")
 Report = Callable[[str], None]
 HEARTBEAT_SECONDS = 10
 
 
-async def with_progress(report: Report, message: str, work: Callable[[], Awaitable[T]]) -> T:
+async def with_progress[T](report: Report, message: str, work: Callable[[], Awaitable[T]]) -> T:
     """Report a message, and repeat it with the elapsed time until `work` has returned."""
 
     async def repeat() -> None:

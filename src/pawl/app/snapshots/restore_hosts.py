@@ -1,11 +1,8 @@
 """Run the commands of an etcd restore on the hosts. The caller passes the gate first."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from itertools import product
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -17,10 +14,7 @@ from pawl.core.model.version import Version
 from pawl.core.planning.rollback import restore as restore_procedure
 from pawl.core.planning.rollback.restore import Command, RestoreStep
 from pawl.core.rules.etcd import snapshot_tools
-
-if TYPE_CHECKING:
-    from pawl.app.session.complete import Session
-
+lazy from pawl.app.session.complete import Session
 
 CHECKSUMS_SINCE = Version.parse("3.5.6")
 FALLBACK_RELEASE = Version.parse("3.5.33")

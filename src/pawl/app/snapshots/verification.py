@@ -4,11 +4,8 @@ The member IDs prove that, because etcd derives them from the restore's cluster 
 revision would not, because etcd deletes the keys of expired leases as soon as it runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 import anyio
 
@@ -19,10 +16,7 @@ from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.planning.rollback import restore as restore_procedure
 from pawl.core.ports.etcd import MemberRevision
-
-if TYPE_CHECKING:
-    from pawl.app.session.complete import Session
-
+lazy from pawl.app.session.complete import Session
 
 POLL_SECONDS = 0.5
 

@@ -5,8 +5,6 @@ in use, the kube-proxy configuration, and the users of legacy features. A fact i
 not be read.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -3,8 +3,6 @@
 The OpenAPI schemas are omitted, because they can be a megabyte in size.
 """
 
-from __future__ import annotations
-
 from msgspec import field
 
 from pawl.check.scan.facts import DefinitionVersion

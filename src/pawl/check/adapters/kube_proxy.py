@@ -5,8 +5,6 @@ kubeadm deploys kube-proxy as a DaemonSet with its configuration in a ConfigMap
 any tenant could block an upgrade with a binary named kube-proxy.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any

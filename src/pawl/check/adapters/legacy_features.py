@@ -1,8 +1,6 @@
 """Finds the objects that use in-tree volume plugins, read variables from a file, or pass the
 IPv6DualStack feature gate."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Reads the objects that a rollback to the previous minor version can affect."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.check.ports.scan import ObjectSource

@@ -5,8 +5,6 @@ Kubernetes marks notes as "action required" for many readers other than cluster 
 note is a warning in the plan and needs no acknowledgement.
 """
 
-from __future__ import annotations
-
 import re
 
 from pawl.core.model.release_notes import ReleaseNote

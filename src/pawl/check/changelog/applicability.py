@@ -5,8 +5,6 @@ every flag, feature gate, API and component that the note mentions, and found no
 without evidence require manual review.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -6,8 +6,6 @@ In the notes of 1.31 and 1.35, the keywords found 19 of 25 model-labelled notes 
 and about one match in seven was harmless.
 """
 
-from __future__ import annotations
-
 import re
 
 from pawl.core.model.release_notes import Category

@@ -6,8 +6,6 @@ registered under its pull request number. If the required facts are unavailable,
 None, and the note falls back to the generic evaluation and requires manual review.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The cluster facts that determine whether a release note applies."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ A note can be dismissed only if everything that it mentions was checked. Identif
 cannot look up are therefore collected separately, in `others`.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

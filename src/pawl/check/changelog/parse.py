@@ -5,8 +5,6 @@ minor version, so the sections of its pre-releases only add the urgent notes tha
 releases between the two versions are included. The `category` module classifies each note.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Render the release note checklist as Markdown or as a self-contained HTML page."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pawl.core.model.page import render_template

@@ -6,8 +6,6 @@ missing minor release. Until a minor version's final notes are in the data, thos
 pre-releases stand in for them, and the changes after the last pre-release count like a patch.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.model.release_notes import ReleaseNote

@@ -1,7 +1,5 @@
 """Build the list of API clients, with their owners, versions and CRDs, from cluster facts."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 

@@ -4,8 +4,6 @@ It must not be newer than any API server, and may be one minor version older
 (https://kubernetes.io/releases/version-skew-policy/).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 

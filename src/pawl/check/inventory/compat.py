@@ -1,7 +1,5 @@
 """Evaluate add-ons against the compatibility matrix, and recommend their upgrades."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable, Sequence
 from itertools import pairwise

@@ -9,8 +9,6 @@ why charts use ">=1.25.0-0". Helm compares the cluster's version string unmodifi
 distribution's "v1.34.1-eks-1" counts as a pre-release.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

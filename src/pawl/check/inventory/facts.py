@@ -4,8 +4,6 @@ These facts never contain secrets. They include the chart metadata of a Helm rel
 values, and only those labels and annotations that identify an object's owner.
 """
 
-from __future__ import annotations
-
 import msgspec
 from msgspec import field
 

@@ -3,8 +3,6 @@
 The grammar follows github.com/distribution/reference: [host[:port]/]path[:tag][@digest].
 """
 
-from __future__ import annotations
-
 import re
 
 import msgspec

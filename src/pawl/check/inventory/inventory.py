@@ -1,7 +1,5 @@
 """Build the inventory report from the facts that were read from a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.check.inventory import assemble, inventory_checks, rbac

@@ -4,8 +4,6 @@ Only known failures are blockers. Vendor compatibility matrices are often incomp
 and untested combinations are warnings, which the approver of the plan accepts.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Evaluate add-ons at the versions that a plan installs in each hop."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -11,8 +11,6 @@ The API server's default bindings, such as those for discovery and the version e
 because they are not specific to a workload.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 

@@ -3,8 +3,6 @@
 JSON output serializes the `Inventory` struct directly.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 from pathlib import Path

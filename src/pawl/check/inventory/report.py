@@ -1,7 +1,5 @@
 """The inventory report: one row per workload that calls, or may call, the Kubernetes API."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

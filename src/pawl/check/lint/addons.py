@@ -4,8 +4,6 @@ These findings are warnings, because a manifest does not show which add-on relea
 They do not depend on the Kubernetes version.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.check.lint.finding import LintFinding

@@ -1,7 +1,5 @@
 """Detect annotations that Kubernetes now ignores, on objects that lack the replacement field."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

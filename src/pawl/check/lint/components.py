@@ -4,8 +4,6 @@ A single removed flag or feature gate prevents a component from starting. The ru
 `pawl.core.rules.removed`, which checks the files on hosts.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 
@@ -18,6 +16,10 @@ from pawl.core.model.findings import Code, Severity
 from pawl.core.release_data.queries import best_config_version
 from pawl.core.release_data.rows import Configuration, minor_sort_key
 from pawl.core.release_data.store import ReleaseData
+lazy from pawl.core.formats.host_config.documents import document
+lazy from pawl.core.formats.host_config.units import component_of, flags_of
+lazy from pawl.core.model.facts.host_config import HostUse
+lazy from pawl.core.rules import removed
 
 _CONFIGURES = {
     "KubeletConfiguration": ("kubelet", "config"),
@@ -116,11 +118,6 @@ class Components:
     def _check_settings(
         self, info: ObjectInfo, starts: list[CommandLine], configures: tuple[str, str] | None
     ) -> Iterator[LintFinding]:
-        from pawl.core.formats.host_config.documents import document
-        from pawl.core.formats.host_config.units import flags_of
-        from pawl.core.model.facts.host_config import HostUse
-        from pawl.core.rules import removed
-
         flags = [f for name, words in starts for f in flags_of(name, [(w, "") for w in words])]
         documents = (document(info.node, *configures, ""),) if configures else ()
         use = HostUse(host="", flags=tuple(flags), documents=documents)
@@ -151,11 +148,9 @@ def _container_commands(node: Node) -> Iterator[CommandLine]:
                 for item in nodes_at(container, part)
                 if isinstance(item.value, str)
             ]
-            if any(_STARTS.search(word) for word, _ in words):
-                from pawl.core.formats.host_config.units import component_of
-
-                if name := component_of([word for word, _ in words]):
-                    yield name, words
+            starts_component = any(_STARTS.search(word) for word, _ in words)
+            if starts_component and (name := component_of([word for word, _ in words])):
+                yield name, words
 
 
 def _kubeadm_extra_args(node: Node) -> Iterator[CommandLine]:

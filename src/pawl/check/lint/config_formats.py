@@ -1,7 +1,5 @@
 """Check that a component configuration file has an existing version, and that version's format."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.check.lint.finding import LintFinding

@@ -4,8 +4,6 @@ Examples are extra objects in Helm values, a component configuration in a Config
 that an operator applies. Their consumers treat them as regular objects.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import re
@@ -106,6 +104,6 @@ def _parts(node: Node) -> list[tuple[str, Node]]:
 def _decoded(node: Node) -> Node:
     try:
         text = base64.b64decode(str(node.value), validate=True).decode()
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return Node("", node.line)
     return Node(text, node.line)

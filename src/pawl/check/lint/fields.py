@@ -1,7 +1,5 @@
 """Detect fields that were removed or became required in an API that is still served."""
 
-from __future__ import annotations
-
 import functools
 import re
 from collections import defaultdict

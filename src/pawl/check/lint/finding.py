@@ -1,7 +1,5 @@
 """Lint results: findings, unreadable inputs and the resulting exit code."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import ClassVar, Literal
 

@@ -1,7 +1,5 @@
 """Replace apiVersion values for `--fix`, preserving comments, quotes and line endings."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable

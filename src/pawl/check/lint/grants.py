@@ -4,8 +4,6 @@ For example, Ingresses were removed from `extensions` in 1.22. A controller that
 `networking.k8s.io` is denied access unless its role lists that group.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 

@@ -5,8 +5,6 @@ uses a few fast lookups on the apiVersion, kind and bytes to decide whether the 
 parsed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """The object that is being linted, with the context needed to create findings for it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from pawl.check.lint.finding import LintFinding

@@ -6,8 +6,6 @@ GitLab adds sections, each of which contributes owners, and exclusions such as `
 The `codeowners` package does not fit: it reads a section with default owners as a path pattern.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from itertools import takewhile

@@ -5,8 +5,6 @@ group and kind. An old version of a group that still exists is therefore harmles
 to an extensions/v1beta1 Deployment cannot be resolved (podautoscaler/horizontal.go).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 JSON output serializes the `Report` struct directly.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterator, Mapping

@@ -5,8 +5,6 @@ the upstream defaulting and conversion functions. If no difference applies to an
 equivalent in both versions and can be fixed automatically.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 

@@ -4,8 +4,6 @@ An API can be served, deprecated, removed, too new or unknown. Findings suggest 
 exists.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Iterator

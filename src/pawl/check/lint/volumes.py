@@ -1,7 +1,5 @@
 """Detect volumes that use removed in-tree plugins for which there is no CSI migration."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.check.lint.fields import contains_key

@@ -3,8 +3,6 @@
 Waived findings are still shown in the report.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

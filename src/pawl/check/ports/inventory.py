@@ -1,7 +1,5 @@
 """Interfaces for reading the data that `pawl check inventory` evaluates."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from pawl.check.inventory.facts import InventoryFacts

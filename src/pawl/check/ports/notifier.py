@@ -1,7 +1,5 @@
 """The interface for sending notifications to owners."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from pawl.core.model.errors import PawlError

@@ -1,7 +1,5 @@
 """Interfaces for streaming scan data from a live cluster as small records, called facts."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any, Protocol

@@ -1,7 +1,5 @@
 """Finds the component settings and add-ons that need the version that a rollback removes."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 

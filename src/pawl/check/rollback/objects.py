@@ -1,7 +1,5 @@
 """Finds the objects that the old version would hide, fail to decode, or strip of fields."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Determines which APIs and fields a cluster loses when it returns to an older minor version."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

@@ -6,8 +6,6 @@ kind are applied. Deprecations without a scheduled removal are ignored, because 
 and Kubernetes' own controllers still use such APIs (v1 Endpoints).
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.check.lint.finding import LintFinding

@@ -6,8 +6,6 @@ substring search, and the others are never parsed. Some alpha APIs are removed w
 deprecated; those are matched by the group and version in `objectRef`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

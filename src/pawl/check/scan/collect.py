@@ -1,8 +1,6 @@
 """Convert the stream of records from a cluster scan to findings. Memory use grows only with the
 number of findings."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@ The API server calls these extensions while it handles requests. A broken extens
 for other objects fail, which can disrupt an upgrade.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import UNSET

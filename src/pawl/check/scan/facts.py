@@ -5,8 +5,6 @@ location shown in a finding: "live/NAMESPACE/KIND/NAME", "helm/NAMESPACE/RELEASE
 "hosts/HOST/FILE".
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.check.lint.finding import LintFinding

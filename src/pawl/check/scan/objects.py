@@ -8,8 +8,6 @@ wrote the object with a supported version. Evidence for an API that the cluster 
 always stale, because that API cannot be in use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ These checks find workloads that would block a drain and incompatible host confi
 finding code is used as the rule name in the scan report.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace

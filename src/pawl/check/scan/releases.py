@@ -6,8 +6,6 @@ cluster already lacks the API, the Kubernetes upgrade makes nothing worse, so th
 warning. The hooks of the old revision are only built by a rollback or an uninstall.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

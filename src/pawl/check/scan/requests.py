@@ -9,8 +9,6 @@ the client and the time. The evidence is graded as follows:
 - A metric that only Kubernetes' own requests explain is ignored.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The rules that a scan can report, including the lint rules, and their finding codes in a plan."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

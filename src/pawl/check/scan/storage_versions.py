@@ -11,8 +11,6 @@ The storage version must be read from etcd, because neither the object nor its m
 it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 import msgspec

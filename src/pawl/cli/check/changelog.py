@@ -1,11 +1,9 @@
 """`pawl check changelog`: list the release notes between versions and check which ones apply."""
 
-from __future__ import annotations
-
 import sys
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import Annotated, Literal
 
 from cyclopts import Parameter
 
@@ -14,10 +12,18 @@ from pawl.cli.dash import MAY_BE_DASH
 from pawl.cli.options import OUTPUT, WAIVERS, Waivers
 from pawl.cli.tabular import document
 from pawl.core.model.errors import ConfigError
-
-if TYPE_CHECKING:
-    from pawl.check.changelog.facts import Facts
-    from pawl.core.model.release_notes import Acknowledgement
+lazy from pawl.app.check.changelog import notes_between
+lazy from pawl.app.check.waivers import acknowledge, load_acknowledgments
+lazy from pawl.check.adapters.manifests.api_usage import uses
+lazy from pawl.check.changelog import render
+lazy from pawl.check.changelog.applicability import evaluate_notes
+lazy from pawl.check.changelog.facts import Facts
+lazy from pawl.cli.facts import load_facts
+lazy from pawl.core.adapters.config import load_config
+lazy from pawl.core.adapters.config.find import find_config_if_any, is_demo_config
+lazy from pawl.core.model.dates import iso_date
+lazy from pawl.core.model.release_notes import Acknowledgement, Checklist
+lazy from pawl.core.release_data.store import default_release_data
 
 Output = Literal["markdown", "json", "html"]
 
@@ -77,13 +83,6 @@ def changelog(
         pawl check changelog 1.36.3 1.37.2 -o html > notes.html
         pawl check changelog 1.36 1.37 --ack 138572-57d9d1 --by Ada --note unused
     """
-    from pawl.app.check.changelog import notes_between
-    from pawl.app.check.waivers import acknowledge, load_acknowledgments
-    from pawl.check.changelog import render
-    from pawl.check.changelog.applicability import evaluate_notes
-    from pawl.core.model.release_notes import Checklist
-    from pawl.core.release_data.store import default_release_data
-
     notes = notes_between(since, to, source, refresh=refresh)
     file = waivers or _default_waivers_file(config)
     if ack:
@@ -124,11 +123,6 @@ def changelog(
 def _load_facts(
     state: Path | None, config: Path | None, manifests: tuple[str, ...], target: str
 ) -> Facts:
-    from pawl.check.adapters.manifests.api_usage import uses
-    from pawl.check.changelog.facts import Facts
-    from pawl.cli.facts import load_facts
-    from pawl.core.adapters.config.find import find_config_if_any, is_demo_config
-
     if not (state or config or manifests) and (found := find_config_if_any(None)):
         config = None if is_demo_config(found) else found
     observed = load_facts(state, config)
@@ -139,9 +133,6 @@ def _load_facts(
 def _build_acknowledgments(
     ids: tuple[str, ...], valid_ids: set[str], by: str, note: str
 ) -> tuple[Acknowledgement, ...]:
-    from pawl.core.model.dates import iso_date
-    from pawl.core.model.release_notes import Acknowledgement
-
     problems = [f"--ack {name}: no release note with this ID exists between these versions"
                 for name in ids if name not in valid_ids]  # fmt: skip
     if not by.strip():
@@ -153,7 +144,5 @@ def _build_acknowledgments(
 
 
 def _default_waivers_file(config: Path | None) -> Path:
-    from pawl.core.adapters.config import find_config_if_any, load_config
-
     found = find_config_if_any(config)
     return Path(load_config(found, offline=True).findings.waivers if found else WAIVERS)

@@ -1,7 +1,5 @@
 """`pawl check`: the commands that prepare for an upgrade without changing the cluster."""
 
-from __future__ import annotations
-
 from cyclopts import App
 
 from pawl.cli.command_list import add_subcommands

@@ -1,23 +1,28 @@
 """`pawl check inventory`: list Kubernetes API clients, their owners and their upgrade
 compatibility."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import Annotated, Literal
 
 from cyclopts import Parameter
+lazy import anyio
 
 from pawl.cli import exit_codes
 from pawl.cli.options import OUTPUT, ConfigFile, Context, Kubeconfig, Waivers
 from pawl.cli.tabular import document, print_table
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.similar_findings import merge_similar, merge_unread
-
-if TYPE_CHECKING:
-    from pawl.check.inventory.report import Inventory
-    from pawl.core.formats.go_build_info import Binary
+lazy from pawl.app.check.api_only import open_cluster
+lazy from pawl.app.check.inventory import load_ownership, take_inventory
+lazy from pawl.app.check.waivers import load
+lazy from pawl.check.inventory import render
+lazy from pawl.check.inventory.report import Inventory
+lazy from pawl.check.ports.scan import AuditLogs
+lazy from pawl.core.adapters.go_binary import binaries
+lazy from pawl.core.formats.go_build_info import Binary, client_go_minor
+lazy from pawl.core.release_data.queries import require_known_minor
+lazy from pawl.core.release_data.store import default_release_data
 
 Output = Literal["table", "json", "yaml", "csv", "markdown", "html"]
 OWNERS = "owners.yaml"
@@ -72,16 +77,6 @@ def inventory(
         pawl check inventory --to 1.37 -o html > inventory.html
         pawl check inventory --binary ./controller --binary image.tar
     """
-    import anyio
-
-    from pawl.app.check.api_only import open_cluster
-    from pawl.app.check.inventory import load_ownership, take_inventory
-    from pawl.app.check.waivers import load
-    from pawl.check.inventory import render
-    from pawl.check.ports.scan import AuditLogs
-    from pawl.core.release_data.queries import require_known_minor
-    from pawl.core.release_data.store import default_release_data
-
     if binary:
         return print_build_info(binary, output)
     default_owners = OWNERS if Path(OWNERS).exists() else ""
@@ -114,8 +109,6 @@ def inventory(
 
 
 def print_inventory(result: Inventory) -> None:
-    from pawl.check.inventory import render
-
     if result.clients:
         rows = [render.row(c) for c in result.clients]
         print_table([[row[c] for c in render.COLUMNS] for row in rows], render.COLUMNS)
@@ -143,9 +136,6 @@ def print_build_info(paths: tuple[Path, ...], output: Output) -> int:
     Raises:
         ConfigError: None of the files contains build information.
     """
-    from pawl.core.adapters.go_binary import binaries
-    from pawl.core.formats.go_build_info import client_go_minor
-
     if output not in ("table", "json", "yaml"):
         raise ConfigError("pawl check inventory --binary", ["only supports -o table, json or yaml"])
     build_info: list[Binary] = []

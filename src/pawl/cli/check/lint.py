@@ -1,7 +1,5 @@
 """`pawl lint`: find removed APIs and fields in manifests, in CI or in a pre-commit hook."""
 
-from __future__ import annotations
-
 import sys
 import time
 from pathlib import Path
@@ -9,7 +7,6 @@ from typing import Annotated, Literal
 
 from cyclopts import Parameter
 
-from pawl import __version__
 from pawl.app.check.release_data import load_release_data
 from pawl.app.check.waivers import load as load_waivers
 from pawl.check.adapters.manifests.linting import Linter, find_owners
@@ -24,6 +21,7 @@ from pawl.cli.tabular import document
 from pawl.core import user_files
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import ConfigError
+from pawl.core.model.pawl_version import __version__
 from pawl.core.model.waivers import NOT_READ
 from pawl.core.release_data.queries import require_known_minor
 

@@ -1,22 +1,30 @@
 """`pawl check scan`: find upgrade incompatibilities in a live cluster, with graded evidence."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import Annotated, Literal
 
 from cyclopts import Parameter
+lazy import anyio
 
-from pawl import __version__
 from pawl.cli import exit_codes
 from pawl.cli.options import OUTPUT, Context, Corrections, Kubeconfig, Waivers
 from pawl.cli.tabular import document
 from pawl.core.model.errors import ConfigError
-
-if TYPE_CHECKING:
-    from pawl.check.lint.finding import Report
-    from pawl.core.model.notification import Notification
+from pawl.core.model.pawl_version import __version__
+lazy from pawl.app.check.api_only import open_cluster
+lazy from pawl.app.check.notify import scan_and_notify
+lazy from pawl.app.check.release_data import load_release_data
+lazy from pawl.app.check.scanning import scan_live
+lazy from pawl.app.wiring import open_session
+lazy from pawl.check.adapters.notify import build_notifiers
+lazy from pawl.check.lint import render
+lazy from pawl.check.lint.finding import Report
+lazy from pawl.check.ports.scan import AuditLogs
+lazy from pawl.check.scan.rules import RULES
+lazy from pawl.core.model.findings import Code
+lazy from pawl.core.model.notification import Notification
+lazy from pawl.core.release_data.queries import require_known_minor
 
 Output = Literal["text", "json", "sarif", "junit", "markdown"]
 
@@ -81,17 +89,6 @@ def scan(
         pawl check scan --to 1.37 --kubeconfig ~/.kube/config -o markdown
         pawl check scan --audit-log audit.log --audit-log old.log.gz
     """
-    import anyio
-
-    from pawl.app.check.api_only import open_cluster
-    from pawl.app.check.notify import scan_and_notify
-    from pawl.app.check.release_data import load_release_data
-    from pawl.app.check.scanning import scan_live
-    from pawl.app.wiring import open_session
-    from pawl.check.adapters.notify import build_notifiers
-    from pawl.check.ports.scan import AuditLogs
-    from pawl.core.release_data.queries import require_known_minor
-
     if notify and (kubeconfig or context):
         raise ConfigError("--notify", ["needs the notifiers in pawl.yaml; use --config"])
     if dry_run and not notify:
@@ -140,10 +137,6 @@ class _PrintingNotifier:
 
 def render_report(report: Report, output: Output) -> str:
     """Render the scan report in the requested format."""
-    from pawl.check.lint import render
-    from pawl.check.scan.rules import RULES
-    from pawl.core.model.findings import Code
-
     if output == "sarif":
         reported = {found.code for found in report.findings}
         titles = {str(code): code.text.title for code in Code if code in reported}

@@ -1,11 +1,9 @@
 """`pawl check versions`: show the cluster's support status and recommend the next upgrade."""
 
-from __future__ import annotations
-
 import sys
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import Annotated, Literal
 
 from cyclopts import Parameter
 
@@ -14,9 +12,22 @@ from pawl.cli.options import OUTPUT, SWITCH, Corrections
 from pawl.cli.tabular import document
 from pawl.core.model.plural import counted
 from pawl.output.wrapping import wrap_for
-
-if TYPE_CHECKING:
-    from pawl.check.versions import VersionAdvice
+lazy from pawl.app.check.release_data import load_release_data, release_data_for
+lazy from pawl.app.planning.releases import known_releases
+lazy from pawl.check.adapters.manifests import latest_patches
+lazy from pawl.check.versions import (
+    MinimumAges,
+    VersionAdvice,
+    advise,
+    is_newer_patch,
+    to_icalendar,
+)
+lazy from pawl.cli.facts import load_state
+lazy from pawl.core.adapters.config import find_config_if_any, load_config
+lazy from pawl.core.model.dates import is_iso_date, iso_date
+lazy from pawl.core.model.errors import ConfigError, Unreachable
+lazy from pawl.core.release_data.rows import minor_sort_key
+lazy from pawl.core.rules.versions import running
 
 Output = Literal["text", "json", "yaml", "ics"]
 MAX_MIN_AGE_DAYS = 3650
@@ -71,17 +82,6 @@ def versions(
         pawl check versions --state status.json -o ics > kubernetes.ics
         pawl check versions --current 1.35 --refresh
     """
-    from pawl.app.check.release_data import load_release_data, release_data_for
-    from pawl.app.planning.releases import known_releases
-    from pawl.check.adapters.manifests import latest_patches
-    from pawl.check.versions import MinimumAges, advise, to_icalendar
-    from pawl.cli.facts import load_state
-    from pawl.core.adapters.config import find_config_if_any, load_config
-    from pawl.core.model.dates import is_iso_date, iso_date
-    from pawl.core.model.errors import ConfigError, Unreachable
-    from pawl.core.release_data.rows import minor_sort_key
-    from pawl.core.rules.versions import running
-
     problems = [
         f"{name} {days}: must be a number of days from 0 to {MAX_MIN_AGE_DAYS}"
         for name, days in (("--min-age", min_age), ("--min-patch-age", min_patch_age))
@@ -151,8 +151,6 @@ def versions(
 
 def render_text(advice: VersionAdvice, *, details: bool = False) -> str:
     """Render the support status and the recommendation. `details` adds policies and dates."""
-    from pawl.check.versions import is_newer_patch
-
     age = "newer than that date"
     if advice.age >= 0:
         age = f"{counted(advice.age, 'day')} old; update with --refresh"

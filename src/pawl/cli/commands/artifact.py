@@ -1,7 +1,5 @@
 """`pawl artifact`: fetch, import, list and prune the binaries that pawl installs."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 from pathlib import Path
@@ -25,6 +23,11 @@ from pawl.core.model.settings.config import Config
 from pawl.core.ports.artifacts import Artifact
 from pawl.output import terminal
 from pawl.output.artifact_progress import ProgressLines
+lazy from pawl.app.runs.selection import select_plan
+lazy from pawl.app.wiring import open_session
+lazy from pawl.cli.optional_journal import OptionalJournal
+lazy from pawl.core.adapters.config import find_config_if_any, load_config
+lazy from pawl.core.planning.plan_releases import plan_images
 
 app = App(
     name="artifact",
@@ -183,11 +186,6 @@ async def images(
         pawl artifact images
         pawl artifact images plan.json
     """
-    from pawl.app.runs.selection import select_plan
-    from pawl.app.wiring import open_session
-    from pawl.cli.optional_journal import OptionalJournal
-    from pawl.core.planning.plan_releases import plan_images
-
     journal = OptionalJournal()
     async with open_session(config, offline=True, fallback=journal) as session:
         for image in plan_images(select_plan(session.journal, plan)):
@@ -226,8 +224,6 @@ def prune(
 
 def _load_optional_config(given: Path | None) -> Config | None:
     """Load pawl.yaml, or return None if no file was specified and no default file exists."""
-    from pawl.core.adapters.config import find_config_if_any, load_config
-
     found = find_config_if_any(given)
     return None if found is None else load_config(found, offline=True)
 

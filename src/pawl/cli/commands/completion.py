@@ -1,7 +1,5 @@
 """`pawl config completion`: print a shell completion script."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from pawl.cli.application import app

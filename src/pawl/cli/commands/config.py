@@ -1,7 +1,5 @@
 """`pawl config`: check pawl.yaml and print its schema."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Annotated
@@ -19,6 +17,8 @@ from pawl.core.model.plural import counted
 from pawl.core.model.settings.artifacts import SOURCES
 from pawl.core.model.settings.config import Config
 from pawl.output.wrapping import print_error
+lazy from pawl.app.check.references import local_findings
+lazy from pawl.core.preflight.checks.references import cluster_rules, unmatched
 
 app = App(name="config", help="Validate pawl.yaml, or print its schema.")
 add_subcommands(app)
@@ -69,9 +69,6 @@ async def check(*, hosts: Annotated[bool, SWITCH] = False, config: ConfigFile = 
 
 
 def _print_unmatched_names(config: Config, path: Path) -> None:
-    from pawl.app.check.references import local_findings
-    from pawl.core.preflight.checks.references import cluster_rules, unmatched
-
     found = list(local_findings(config, path))
     if not config.workers.from_api:  # Otherwise, only the cluster has the names of the pools.
         found += unmatched(config, cluster_rules(config, ()))

@@ -1,7 +1,5 @@
 """`pawl demo`: run real pawl commands, each as its own process, against a simulated cluster."""
 
-from __future__ import annotations
-
 import math
 import os
 import shlex

@@ -1,7 +1,5 @@
 """`pawl etcd`: save and restore etcd snapshots."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from functools import partial

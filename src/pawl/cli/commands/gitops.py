@@ -1,7 +1,5 @@
 """`pawl gitops`: upgrade clusters through pull requests, from any CI system."""
 
-from __future__ import annotations
-
 import os
 import sys
 from functools import partial

@@ -1,7 +1,5 @@
 """`pawl init`: generate a pawl.yaml by inspecting a cluster, or from a list of hosts."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections import Counter
@@ -11,6 +9,7 @@ from typing import Annotated, Any
 
 import msgspec
 from cyclopts import Parameter
+lazy import anyio
 
 from pawl.cli.dash import MAY_BE_DASH
 from pawl.cli.options import SWITCH
@@ -27,6 +26,10 @@ from pawl.core.model.settings.config import KubesprayConfig
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.output import suggested
+lazy from pawl.app.discovery.read import discover
+lazy from pawl.app.discovery.terraform import detect_command, with_terraform_groups
+lazy from pawl.app.discovery.without_ssh import discover_without_ssh
+lazy from pawl.core.adapters.config import kubespray
 
 NEXT_COMMANDS = "next: `pawl status`, then `pawl plan --to MINOR`; both are read-only"
 FOREIGN_FILE = (
@@ -235,8 +238,6 @@ def _kubespray_settings(
     inventory: Path | None, checkout: Path | None, base: Path
 ) -> dict[str, str]:
     """Return the `kubespray` section. Raises `ConfigError` if `checkout` is not Kubespray."""
-    from pawl.core.adapters.config import kubespray
-
     if checkout:
         kubespray.read(KubesprayConfig(directory=str(checkout.expanduser())))
     checkout = checkout or kubespray.find_checkout(inventory or Path.cwd(), Path.cwd())
@@ -246,8 +247,6 @@ def _kubespray_settings(
 
 def _terraform_settings(directory: Path, var_files: Sequence[Path], base: Path) -> dict[str, Any]:
     """Return the `terraform` settings that all groups share."""
-    from pawl.app.discovery.terraform import detect_command
-
     if missing := [path for path in (directory, *var_files) if not path.expanduser().exists()]:
         raise ConfigError("pawl init", [f"{path}: does not exist" for path in missing])
     settings: dict[str, Any] = {"directory": _config_path(directory, base)}
@@ -289,11 +288,6 @@ def _write_without_ssh(
     terraform: Mapping[str, Any],
 ) -> int:
     """Inspect the cluster through its API, then write pawl.yaml."""
-    import anyio
-
-    from pawl.app.discovery.terraform import with_terraform_groups
-    from pawl.app.discovery.without_ssh import discover_without_ssh
-
     files = {name: _config_path(path, base) for name, path in etcd_files.items() if path}
     paths = {"api": {"kubeconfig": _config_path(kubeconfig, base)}, "etcd": files}
     urls = [url.strip().rstrip("/") for url in etcd_endpoints.split(",") if url.strip()]
@@ -352,10 +346,6 @@ def _discover_and_write(
     force: bool,
 ) -> int:
     """Inspect the cluster, then write pawl.yaml and the etcd client certificate."""
-    import anyio
-
-    from pawl.app.discovery.read import discover
-
     api = {"kubeconfig": _config_path(kubeconfig, base)}
     login = {**ssh, **_absolute(ssh, base)}
     used = {k: v for k, v in login.items() if k != "known_hosts" or Path(v).exists()}

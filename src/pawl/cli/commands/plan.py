@@ -1,13 +1,11 @@
 """`pawl plan`: print an upgrade plan, or every reason why the upgrade is refused."""
 
-from __future__ import annotations
-
 import json
 import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import Annotated, Literal
 
 import anyio
 import msgspec
@@ -28,10 +26,21 @@ from pawl.core.planning import overview, render
 from pawl.core.planning.kubectl import kubectl_advice
 from pawl.output import terminal
 from pawl.output.wrapping import print_error, wrap
-
-if TYPE_CHECKING:
-    from pawl.app.planning.goal import Goal
-    from pawl.core.ports.artifacts import ArtifactProgress
+lazy from pawl.app.operator_commands import record_plan_author
+lazy from pawl.app.planning.goal import Goal
+lazy from pawl.app.planning.kubectl import installed_kubectl
+lazy from pawl.app.planning.plan import plan as create_plan
+lazy from pawl.app.planning.plan import plan_for_state
+lazy from pawl.app.planning.runbook import export_runbook
+lazy from pawl.app.runs.launch import active_run_notice
+lazy from pawl.app.wiring import open_session, run_in_loop
+lazy from pawl.cli.facts import load_matching_state
+lazy from pawl.cli.goal import parse_goal
+lazy from pawl.cli.identity import current_operator
+lazy from pawl.core.adapters.config import find_config, load_config
+lazy from pawl.core.ports.artifacts import ArtifactProgress
+lazy from pawl.output.artifact_progress import ProgressLines
+lazy from pawl.output.markdown import print_markdown
 
 Output = Literal["text", "table", "json", "yaml", "markdown"]
 Releases = Annotated[
@@ -141,14 +150,6 @@ async def plan_live(
     by: str = "",
 ) -> Plan:
     """Create a plan for the live cluster and save it in the journal."""
-    from pawl.app.operator_commands import record_plan_author
-    from pawl.app.planning.kubectl import installed_kubectl
-    from pawl.app.planning.plan import plan
-    from pawl.app.runs.launch import active_run_notice
-    from pawl.app.wiring import open_session
-    from pawl.cli.identity import current_operator
-    from pawl.output.artifact_progress import ProgressLines
-
     async with open_session(given, fallback=journal) as session:
         if run := active_run_notice(session):
             print(run, file=sys.stderr)
@@ -158,7 +159,9 @@ async def plan_live(
                 if progress.transient:
                     lines(progress)
 
-            new_plan = await plan(session, goal, without=without, report=report, may_repair=True)
+            new_plan = await create_plan(
+                session, goal, without=without, report=report, may_repair=True
+            )
         record_plan_author(session, new_plan, by=by or current_operator())
         kubectl = await installed_kubectl(session.config)
         if kubectl and (advice := kubectl_advice(new_plan, kubectl)):
@@ -168,10 +171,6 @@ async def plan_live(
 
 async def _plan_from_saved_state(given: Path | None, goal: Goal, saved: Path) -> tuple[Plan, str]:
     """Create a review-only plan from a saved cluster state, which needs no credentials."""
-    from pawl.app.planning.plan import plan_for_state
-    from pawl.cli.facts import load_matching_state
-    from pawl.core.adapters.config import find_config, load_config
-
     config = load_config(find_config(given), offline=True)
     state = load_matching_state(config, saved)
     new_plan = await plan_for_state(config, state, goal)
@@ -259,9 +258,6 @@ def plan(
         pawl plan --to 1.37 --from-state status.json    # offline, for a review
         pawl plan --to 1.37 --no-scan                   # skips a check
     """
-    from pawl.app.wiring import run_in_loop
-    from pawl.cli.goal import parse_goal
-
     checks = {
         "scan": scan,
         "hosts": hosts,
@@ -314,10 +310,6 @@ def plan(
 
 def _print_runbook(outcome: Plan | Refused, config: Path | None, from_state: Path | None) -> int:
     """Print a plan or its refusal as Markdown, and return the exit code."""
-    from pawl.app.planning.runbook import export_runbook
-    from pawl.app.wiring import run_in_loop
-    from pawl.output.markdown import print_markdown
-
     export = export_runbook(config, outcome, offline=from_state is not None)
     print_markdown(run_in_loop(export, config))
     return refusal_code(outcome) if isinstance(outcome, Refused) else 0

@@ -1,8 +1,6 @@
 """`pawl verify probe`: manually control the process that probes the cluster's availability.
 `pawl run` starts and stops that process automatically."""
 
-from __future__ import annotations
-
 import time
 from itertools import chain
 from pathlib import Path

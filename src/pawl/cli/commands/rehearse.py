@@ -1,7 +1,5 @@
 """`pawl check rehearse`: run a plan's upgrade and rollback on a copy of the cluster's data."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Annotated, Literal

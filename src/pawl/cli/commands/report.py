@@ -1,7 +1,5 @@
 """`pawl report`: report on a run and its user impact."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Literal
 

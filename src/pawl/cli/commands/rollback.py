@@ -1,7 +1,5 @@
 """`pawl rollback`: preview the return to a previous version, and optionally run it."""
 
-from __future__ import annotations
-
 import sys
 import time
 from functools import partial

@@ -3,14 +3,12 @@
 The upgrade engine is imported only by the commands that need it, so that `pawl runs pause` is fast.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import anyio
 import msgspec
@@ -44,10 +42,16 @@ from pawl.core.model.run_state import ENDED, RunState, resume_command
 from pawl.core.model.settings.config import Config
 from pawl.core.ports.lock import Locked
 from pawl.output.wrapping import print_error
-
-if TYPE_CHECKING:
-    from pawl.app.dry_run import DryRunResult
-    from pawl.cli.screen import RunScreen
+lazy from pawl.app import run as run_service
+lazy from pawl.app.dry_run import DryRunResult, simulate_run
+lazy from pawl.app.prepare import prepare as stage
+lazy from pawl.app.reporting.notifications import run_notifications
+lazy from pawl.app.reporting.report import PromotionBlocker, promotion_blocker
+lazy from pawl.app.rollbacks.settings import loader_for
+lazy from pawl.cli.commands.plan import print_text
+lazy from pawl.cli.prompting_screen import PromptingScreen
+lazy from pawl.cli.screen import RunScreen, abort_code, exit_code, stop_on_signals
+lazy from pawl.core.report.rehearsal import text
 
 WINDOW_POLL_SECONDS = 20.0
 """Interval at which a run that is waiting for its maintenance window reloads the settings."""
@@ -58,8 +62,6 @@ add_subcommands(runs_app)
 
 async def _loader(reference: str, config: Path | None) -> Callable[..., Config] | None:
     """Return how to load pawl.yaml for a plan or a run. A rollback omits broken settings."""
-    from pawl.app.rollbacks.settings import loader_for
-
     return await loader_for(reference, config, lambda problem: print_error(f"Warning: {problem}"))
 
 
@@ -98,8 +100,6 @@ async def approve(
     load = await _loader(digest, config)
     async with wiring.open_session(config, offline=True, load=load) as session:
         if not names and digest in session.journal.runs():
-            from pawl.app.reporting.report import PromotionBlocker, promotion_blocker
-
             view = read_run_state(session.journal, digest)
             if view.regressions and view.outcome not in ENDED:
                 by = by or current_operator()
@@ -121,9 +121,6 @@ async def approve(
             return 0
         plan = load_plan(session.journal, digest)
         if rehearsal := read_run_state(session.journal, APPROVALS).rehearsals.get(plan.digest):
-            from pawl.cli.commands.plan import print_text
-            from pawl.core.report.rehearsal import text
-
             print_text(text(rehearsal))
         consequences = approvals.consequences(plan)
         for approval in operator_commands.approve(
@@ -213,24 +210,17 @@ async def run(
         Ignore maintenance windows and change freezes until the run finishes. The value is the
         reason, which is recorded in the journal.
     """
-    from pawl.cli.prompting_screen import PromptingScreen
-    from pawl.cli.screen import RunScreen, exit_code, stop_on_signals
-
     if prepare and (dry_run or now):
         raise Refused(["--prepare cannot be combined with --dry-run or --now."])
     journal, load = OptionalJournal(), await _loader(plan_or_run, config)
     fallback = journal if dry_run else None
     async with wiring.open_session(config, fallback=fallback, load=load) as session:
         if prepare:
-            from pawl.app.prepare import prepare as stage
-
             progress = RunScreen(output)
             return exit_code(
                 await stage(session, plan_or_run, progress=progress, stop_listener=stop_on_signals)
             )
         if dry_run:
-            from pawl.app.dry_run import simulate_run
-
             return journal.exit_code(
                 print_dry_run(await simulate_run(session, plan_or_run), output)
             )
@@ -270,10 +260,6 @@ async def run_in_windows(
     With `wait`, also wait for the next maintenance window. No lock is held during that wait, and
     pawl.yaml is reloaded so that a new change freeze takes effect.
     """
-    from pawl.app import run as run_service
-    from pawl.app.reporting.notifications import run_notifications
-    from pawl.cli.screen import exit_code, stop_on_signals
-
     run_id = ""
     while True:
         async with _open_session_with_retry(
@@ -399,9 +385,6 @@ async def abort(run: str = "", /, *, reason: str = "", config: ConfigFile = None
     reason
         The reason to record in the journal and the report.
     """
-    from pawl.app import run as run_service
-    from pawl.cli.screen import RunScreen, abort_code, stop_on_signals
-
     async with wiring.open_session(config, load=await _loader(run, config)) as session:
         if not run and (status := read_status(session)).kind == "waiting" and not status.run:
             operator_commands.cancel(session, status.plan, why=reason, by=current_operator())

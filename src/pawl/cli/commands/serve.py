@@ -1,7 +1,5 @@
 """`pawl serve`: serve the web UI for viewing cluster status and approving and starting runs."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """`pawl status`: show the live state of every component, with problems listed first."""
 
-from __future__ import annotations
-
 import sys
 import time
 from contextlib import nullcontext
@@ -121,6 +119,6 @@ async def show_continuously(
                     sys.stdout.write(f"---\n{document(state, 'yaml')}")
                 sys.stdout.flush()
                 await anyio.sleep(interval_seconds)
-    except (KeyboardInterrupt, anyio.get_cancelled_exc_class()):
+    except KeyboardInterrupt, anyio.get_cancelled_exc_class():
         pass
     return 0 if state is None or state.complete else exit_codes.INCOMPLETE

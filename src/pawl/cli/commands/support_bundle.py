@@ -1,7 +1,5 @@
 """`pawl runs support-bundle`: write diagnostics to one archive for a bug report."""
 
-from __future__ import annotations
-
 import sys
 import time
 from pathlib import Path
@@ -11,6 +9,7 @@ from pawl.app import wiring
 from pawl.cli.optional_journal import OptionalJournal
 from pawl.cli.options import SWITCH, ConfigFile
 from pawl.core.adapters.files import write_atomic
+lazy from pawl.app.reporting.support_bundle import collect
 
 
 async def support_bundle(
@@ -41,8 +40,6 @@ async def support_bundle(
     offline
         Do not contact the cluster or its hosts.
     """
-    from pawl.app.reporting.support_bundle import collect
-
     journal = OptionalJournal()
     async with wiring.open_session(config, offline=True, fallback=journal) as session:
         bundle = await collect(session, run, offline=offline)

@@ -1,7 +1,5 @@
 """`pawl upgrade` and `pawl maintain`: plan, confirm, run and report in one command."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass
 from functools import partial
@@ -38,6 +36,7 @@ from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, resume_command
+lazy from pawl.app.dry_run import simulate_run
 
 
 @Parameter(name="*")
@@ -202,8 +201,6 @@ async def _reach(
     print(flush=True)
     async with wiring.open_session(config, fallback=journal) as session:
         if options.dry_run:
-            from pawl.app.dry_run import simulate_run
-
             operator_commands.record_preview(session, plan)
             result = await simulate_run(session, plan.digest)
             return journal.exit_code(print_dry_run(result, "table"))

@@ -1,7 +1,5 @@
 """`pawl verify`: evaluate the metric checks now, or backtest them on past data."""
 
-from __future__ import annotations
-
 import math
 import sys
 from pathlib import Path

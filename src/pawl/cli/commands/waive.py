@@ -1,7 +1,5 @@
 """`pawl check waive`: accept a blocker by adding an entry to the waiver file."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Annotated
@@ -15,6 +13,8 @@ from pawl.cli.tabular import document
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.waivers import Waiver
+lazy from pawl.app.check import waivers
+lazy from pawl.core.adapters.config import find_config, load_config
 
 DEFAULT_DAYS = 30
 """Default lifetime of a waiver in days. This is long enough to plan, approve and finish one
@@ -48,9 +48,6 @@ def waive(
         pawl check waive PAWL-W105 'pod default/debug' --reason 'no longer needed'
         pawl check waive U003 'kubelet on w-*' --reason 'rebuilt' --expires 2030-01-31
     """
-    from pawl.app.check import waivers
-    from pawl.core.adapters.config import find_config, load_config
-
     now = time.time()
     path = Path(load_config(find_config(config), offline=True).findings.waivers)
     if len(more) % 2:

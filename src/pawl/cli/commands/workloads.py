@@ -1,11 +1,9 @@
 """`pawl check workloads`: show the workloads, their dependencies, and how each pod would be
 moved."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import Annotated, Literal
 
 import anyio
 from cyclopts import Parameter
@@ -14,9 +12,13 @@ from pawl.cli import exit_codes
 from pawl.cli.options import OUTPUT, ConfigFile
 from pawl.cli.tabular import document
 from pawl.core.model.errors import ConfigError
-
-if TYPE_CHECKING:
-    from pawl.app.planning.workloads import WorkloadSnapshot
+lazy from pawl.app.planning.releases import known_releases
+lazy from pawl.app.planning.workloads import WorkloadSnapshot, plan_moves, read_workloads
+lazy from pawl.cli.workloads_table import show
+lazy from pawl.core.drain.planning import output as drain_output
+lazy from pawl.core.model.version import Minor, Version
+lazy from pawl.core.release_data.rows import latest_patches_by_minor
+lazy from pawl.core.release_data.store import default_release_data
 
 Output = Literal["table", "json", "yaml"]
 
@@ -54,8 +56,6 @@ def workloads(
     surge
         The number of new nodes to add at a time, or `all`. Default: policy.limits.max_surge.
     """
-    from pawl.app.planning.workloads import read_workloads
-
     return preview(
         lambda: anyio.run(read_workloads, config), to=to, node=node, surge=surge, output=output
     )
@@ -71,8 +71,6 @@ def preview(
 ) -> int:
     """Validate the options, call `read` to load the cluster's workloads, print how their pods would
     be moved off the nodes, and return the exit code."""
-    from pawl.app.planning.workloads import plan_moves
-
     if surge and surge != "all" and not (surge.isdecimal() and int(surge) > 0):
         raise ConfigError("--surge", [f"{surge} is neither a number of nodes nor `all`"])
     to = _resolve_release(to)
@@ -81,12 +79,8 @@ def preview(
     facts, move_plan = snapshot.facts, plan_moves(snapshot, to, nodes=node, surge=surge_size)
     match output:
         case "json" | "yaml":
-            from pawl.core.drain.planning import output as drain_output
-
             sys.stdout.write(document(drain_output.document(facts, move_plan), output))
         case "table":
-            from pawl.cli.workloads_table import show
-
             show(facts, move_plan)
     if move_plan.blockers:
         return exit_codes.REFUSED
@@ -99,11 +93,6 @@ def preview(
 
 def _resolve_release(text: str) -> str:
     """Resolve a minor version to its newest known release. Exact releases are returned as is."""
-    from pawl.app.planning.releases import known_releases
-    from pawl.core.model.version import Minor, Version
-    from pawl.core.release_data.rows import latest_patches_by_minor
-    from pawl.core.release_data.store import default_release_data
-
     if not text:
         return ""
     try:
@@ -115,7 +104,7 @@ def _resolve_release(text: str) -> str:
             r for r in known_releases(default_release_data())[0] if r.project == "kubernetes"
         )
         return str(latest_patches_by_minor(releases)[Minor.parse(text)])
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         raise ConfigError(
             "--to", [f"{text} is neither a release (1.37.0) nor a known minor version (1.37)"]
         ) from None

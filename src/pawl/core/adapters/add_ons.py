@@ -1,8 +1,6 @@
 """Reads and upgrades cluster add-ons with the Kubernetes API and local install commands. Implements
 the `AddOns` interface."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress

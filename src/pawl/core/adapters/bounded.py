@@ -3,8 +3,6 @@
 An endless response cannot exhaust the runner's memory, and a very slow response times out.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any

@@ -4,8 +4,6 @@ Only the description of a call is logged: never a request body, an environment, 
 standard output. The handlers in `pawl.output.logs` redact and escape each record.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import subprocess

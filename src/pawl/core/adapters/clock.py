@@ -1,7 +1,5 @@
 """Implements the `Clock` interface with the real system time."""
 
-from __future__ import annotations
-
 import time
 
 import anyio

@@ -4,8 +4,6 @@ Such output can contain secrets in any format, so redaction is not sufficient. I
 messages, the journal and the debug log, all of which are part of a support bundle.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from urllib.parse import quote
 

@@ -20,8 +20,6 @@ This file runs as a standalone script, so that no code runs between fork and exe
 process. It imports only the standard library.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

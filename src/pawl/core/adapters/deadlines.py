@@ -1,7 +1,5 @@
 """HTTP timeouts and connection errors. A host that is down times out sooner than a busy host."""
 
-from __future__ import annotations
-
 import os
 import ssl
 

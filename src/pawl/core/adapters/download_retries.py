@@ -1,7 +1,5 @@
 """The timeouts and the retry policy of all downloads to the workstation."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import httpx2

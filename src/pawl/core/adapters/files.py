@@ -4,8 +4,6 @@ To avoid partial files, pawl writes a temporary file in the same directory, sync
 These operations block, so async callers run them in a thread.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import hashlib
@@ -103,11 +101,11 @@ async def lock_with_progress(
     while True:
         with flock(path, wait=False) as acquired:
             if acquired:
-                await anyio.Path(path).write_text(str(os.getpid()), encoding="utf-8")
+                await anyio.Path(path).write_text(str(os.getpid()))
                 yield waited
                 return
             if not waited:
-                holder = await anyio.Path(path).read_text("utf-8") or "unknown"
+                holder = await anyio.Path(path).read_text() or "unknown"
                 report(ArtifactProgress(text=f"process {holder} {activity}; waiting for it"))
         waited = True
         await anyio.sleep(0.3)

@@ -4,8 +4,6 @@ A directory that contains only pawl's files ignores itself. If it also contains 
 pawl.yaml, its .gitignore names pawl's files instead, so that Git still sees the others.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Read Go build information from a local binary, or from every binary in an image archive."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 from collections.abc import Iterator

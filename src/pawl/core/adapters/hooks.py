@@ -1,7 +1,5 @@
 """Runs hooks on the workstation and on hosts. Implements the `Hooks` interface."""
 
-from __future__ import annotations
-
 import fcntl
 import logging
 import math

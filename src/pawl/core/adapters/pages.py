@@ -1,7 +1,5 @@
 """Downloads public files, such as release notes and version files, over TLS with a size limit."""
 
-from __future__ import annotations
-
 import time
 
 import httpx2

@@ -1,7 +1,5 @@
 """Run the prober. `pawl verify probe start` launches this module as a background process."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc
@@ -18,14 +16,13 @@ from pawl.core.model.json_input import decode_json
 from pawl.core.model.settings.config import Config
 from pawl.core.verify.prober.prober import main, read_config
 from pawl.core.verify.prober.transport import Tunnel
+lazy from pawl.core.adapters.hosts.inventory import Inventory
+lazy from pawl.core.adapters.hosts.login import Logins
+lazy from pawl.core.adapters.hosts.tunnels import Tunnels
 
 
 async def _with_tunnels(config: Config, probe: Callable[[Tunnel], Awaitable[None]]) -> None:
     """Probe through SSH. The paths are found first, so that logins do not count as latency."""
-    from pawl.core.adapters.hosts.inventory import Inventory
-    from pawl.core.adapters.hosts.login import Logins
-    from pawl.core.adapters.hosts.tunnels import Tunnels
-
     logins = Logins(config.ssh, config.policy.timeouts)
     tunnels = Tunnels(logins, Inventory(config.hosts), as_client=True)
 

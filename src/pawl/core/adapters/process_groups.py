@@ -1,7 +1,5 @@
 """Terminates a subprocess that runs in its own session, together with its child processes."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

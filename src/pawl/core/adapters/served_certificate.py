@@ -1,19 +1,15 @@
 """Read the certificate that a server presents, for hosts whose files pawl cannot read."""
 
-from __future__ import annotations
-
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import httpx2
+lazy from cryptography import x509
 
 from pawl.core.adapters.bounded import read_body, stream_request
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import Certificate
 from pawl.core.model.text import single_line
-
-if TYPE_CHECKING:
-    from cryptography import x509
 
 
 async def served_certificate(
@@ -23,8 +19,6 @@ async def served_certificate(
 
     Return None if the request fails, which the server's health check reports.
     """
-    from cryptography import x509
-
     with suppress(httpx2.HTTPError, OSError, PawlError, ValueError):
         request = stream_request(client, "GET", f"{url}/version", seconds, **request_options)
         async with request as response:
@@ -38,8 +32,6 @@ async def served_certificate(
 
 def describe_certificate(where: str, found: x509.Certificate) -> Certificate:
     """Return the facts about the certificate in the file or at the URL `where`."""
-    from cryptography import x509
-
     key_id = b""
     with suppress(x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):
         extension = found.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier)

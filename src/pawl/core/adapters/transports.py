@@ -1,7 +1,5 @@
 """HTTP transports, which either connect directly or use a tunnel."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from typing import Protocol

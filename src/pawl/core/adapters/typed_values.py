@@ -4,8 +4,6 @@ YAML alone cannot know whether `off`, `1.20` and `0048213` are text, or whether 
 A value that does not fit its type stays text, so that validation reports it as the user wrote it.
 """
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from typing import Any

@@ -1,7 +1,5 @@
 """Load the classes that pawl.yaml names as `module:Class`."""
 
-from __future__ import annotations
-
 import os
 import pkgutil
 import sys

@@ -1,7 +1,5 @@
 """Append an entry to a list in a hand-edited YAML file without reformatting the file."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

@@ -4,8 +4,6 @@ pawl's own formats have one document and no duplicate keys. Their scalars are lo
 `typed_values` converts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

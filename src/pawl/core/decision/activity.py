@@ -1,7 +1,5 @@
 """Describe what a run is doing or waiting for, for its heartbeat and for `pawl runs`."""
 
-from __future__ import annotations
-
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState

@@ -1,7 +1,5 @@
 """Determines which approvals a run still needs, and the commands that grant them."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from itertools import takewhile
 

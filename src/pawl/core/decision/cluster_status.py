@@ -4,8 +4,6 @@
 notifications, `pawl runs` and `pawl status` display its result, and decide nothing themselves.
 """
 
-from __future__ import annotations
-
 from typing import Literal, get_args
 
 import msgspec

@@ -5,8 +5,6 @@ result that appears early, such as a leader election or a manual member upgrade,
 until the step's dependencies are done. Otherwise the following steps would start too early.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from heapq import heappop, heappush

@@ -1,7 +1,5 @@
 """Decides how a run continues when workers join, are deleted or become unavailable."""
 
-from __future__ import annotations
-
 import shlex
 
 from pawl.core.model.actions import Soak

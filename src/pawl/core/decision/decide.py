@@ -13,8 +13,6 @@ moment and its end state projected onto the live state. A problem that may resol
 Wait. A problem that needs an operator, or an unexpected state, results in Halt.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from pawl.core.decision import approvals, dead_workers

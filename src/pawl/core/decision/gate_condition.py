@@ -6,8 +6,6 @@ at its start and at its end. Once a component that the step held back has been u
 obsolete, so a run that has lost its journal does not repeat the soak.
 """
 
-from __future__ import annotations
-
 from pawl.core.model.actions.checkpoints import CheckpointCondition
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.effective_version import effective_api_server_minor

@@ -1,7 +1,5 @@
 """Determines what the unfinished steps of a stopped run have left out of service."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.core.model.actions import NodeAction, RepairComponent, UpgradeNode

@@ -1,7 +1,5 @@
 """Reports the hooks that a run has not reached on the nodes that it has started."""
 
-from __future__ import annotations
-
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.hooks import HookConfig

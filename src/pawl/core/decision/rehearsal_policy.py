@@ -1,7 +1,5 @@
 """Determines which parts of a plan can be rehearsed, and enforces `policy.require_rehearsal`."""
 
-from __future__ import annotations
-
 from pawl.core.model.actions import (
     FinalizeApiServer,
     PublishTemplate,

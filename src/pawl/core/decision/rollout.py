@@ -1,7 +1,5 @@
 """Decides which nodes of a rollout may start, given the nodes that are in progress."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from operator import attrgetter

@@ -4,8 +4,6 @@ Each event is announced once. A pause is still the same event after its runner p
 a restart. If an operator resumes the run, its next pause is a new event.
 """
 
-from __future__ import annotations
-
 import hashlib
 from urllib.parse import quote
 

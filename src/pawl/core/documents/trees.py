@@ -1,11 +1,8 @@
 """Parse YAML and JSON into syntax trees with line numbers, using libyaml if it is available."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator
-from typing import TypeVar
 
 import msgspec
 import yaml
@@ -15,8 +12,6 @@ from pawl.core.documents.yaml_tree import Tree, UnknownAlias
 from pawl.core.formats.encrypted import SOPS_NOTICE, encryption_notice
 from pawl.core.formats.yaml_header import Lines
 from pawl.core.formats.yaml_node import Node, extent, from_python
-
-T = TypeVar("T")
 
 Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 """The Python implementation is only a fallback, because it used a quarter of a run's CPU time."""
@@ -196,7 +191,7 @@ def parse_json_object(raw: bytes, api_version: str, kind: str, line: int) -> Nod
 _DEEP = "nested too deeply"
 
 
-def _decoded(data: bytes, schema: type[T], line: int) -> T:
+def _decoded[T](data: bytes, schema: type[T], line: int) -> T:
     try:
         return msgspec.json.decode(data, type=schema)  # noqa: TID251
     except msgspec.ValidationError as error:

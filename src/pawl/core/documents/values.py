@@ -5,8 +5,6 @@ and `on` are true, 010 is eight, and dates and times such as 12:30 are strings. 
 its value, so `on:` is "true". An alias shares the value that it refers to.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -4,8 +4,6 @@ PyYAML alone writes the strings "y" and "1e3" without quotes, and kubectl reads 
 1000. An edit uses PyYAML's nodes, which keep the position and the spelling of every value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -5,8 +5,6 @@ The items are therefore separated by their indentation. This agrees with the YAM
 part is valid by itself, because a cut through a quoted string or a flow collection leaves it open.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -74,7 +72,7 @@ def read_list(
             else:
                 (sequence,) = from_yaml(item, line)
                 items.append(Node({**outer.value, "items": sequence}, outer.line))
-    except (Unparsable, ValueError):  # A part that is not exactly one document is a ValueError.
+    except Unparsable, ValueError:  # A part that is not exactly one document is a ValueError.
         return None
     return items
 

@@ -1,7 +1,5 @@
 """Build a node tree from YAML parser events, without recursion so that any depth is safe."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import yaml

@@ -1,7 +1,5 @@
 """The steps that a run is currently executing."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Follow the availability of applications during a run, and journal its baseline and outages."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 from math import inf

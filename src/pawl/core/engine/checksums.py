@@ -1,7 +1,5 @@
 """Collect the checksums of the binaries that a plan installs or may roll back to."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterator
 

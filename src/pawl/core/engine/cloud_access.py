@@ -4,8 +4,6 @@ Without them, pawl cannot even revert its temporary changes. A run therefore tes
 before it starts, and pauses while credentials that are about to expire still work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

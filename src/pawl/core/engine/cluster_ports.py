@@ -4,8 +4,6 @@ that are needed to execute a plan.
 `pawl.app.session.complete.Session` provides them for a real cluster. The simulator has its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Protocol

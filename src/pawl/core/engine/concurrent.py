@@ -1,19 +1,15 @@
 """Helpers for running coroutines concurrently without exception groups."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 import anyio
 
-Q = TypeVar("Q")
-A = TypeVar("A")
 MAX_CONCURRENT_CALLS = 64
 """Limits `gather`, so that work on all hosts does not need an SSH connection to each at once."""
 
 
-async def gather(
+async def gather[Q, A](
     function: Callable[[Q], Awaitable[A]], items: Iterable[Q], limit: int = MAX_CONCURRENT_CALLS
 ) -> list[A]:
     """Call `function` on the items concurrently, and return the results in the order of the items.
@@ -38,7 +34,7 @@ async def gather(
     return [results[index] for index in range(len(arguments))]
 
 
-async def with_background_task(
+async def with_background_task[A](
     background: Callable[[], Coroutine[Any, Any, None]], main: Callable[[], Awaitable[A]]
 ) -> A:
     """Run `main` and return its result, while `background` runs in a task that is then canceled."""

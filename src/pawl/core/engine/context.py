@@ -6,8 +6,6 @@ An executor observes, acts and verifies. It never relies on state that it read b
 or "" once the condition holds. That reason is shown to the operator.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Add the package dependencies that each host needs to the checksums of a release."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection
 

@@ -12,8 +12,6 @@ run observes the cluster to find out. Destructive changes also pass `pawl.core.e
 at either point is harmless. A normal run has no hook.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Protocol

@@ -8,8 +8,6 @@ Every write includes the resource version that it replaces, so one of two concur
 and reads again. The epoch (leaseTransitions) never decreases, and increases with each new holder.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import anyio

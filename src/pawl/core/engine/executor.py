@@ -1,8 +1,6 @@
 """The engine's interface to the code that performs steps. The package `pawl.core.steps` implements
 it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 

@@ -13,8 +13,6 @@ without SSH store no epoch, so every change to them requires the Lease. The only
 repair that brings the API back (`pawl.core.steps.groups.outage_repair`).
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Collection, Mapping
 

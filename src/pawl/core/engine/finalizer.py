@@ -1,7 +1,5 @@
 """End a run: revert its temporary changes and journal the outcome."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from pawl.core.decision import dead_workers

@@ -8,8 +8,6 @@ checks the action's conditions, the cluster's identity and the Lease. Slow work 
 gate, and the block contains only the action.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass

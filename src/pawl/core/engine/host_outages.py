@@ -1,7 +1,5 @@
 """Record in the journal when a host becomes unreachable, returns or reboots during a run."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Choose the hosts for a periodic poll, so that its cost does not grow with the cluster."""
 
-from __future__ import annotations
-
 from pawl.core.model.facts.cluster import ClusterState, Host
 
 SAMPLED_WORKERS = 10

@@ -5,8 +5,6 @@ later pawl process on the same machine can therefore check whether the holder is
 Containers that share a host name cannot see each other's processes, so they cannot check this.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from pathlib import Path
@@ -18,7 +16,7 @@ SEPARATOR = "/"
 
 def _boot_id() -> str:
     try:
-        return Path("/proc/sys/kernel/random/boot_id").read_text("utf-8").strip()
+        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
     except OSError:
         return "unknown"
 

@@ -4,8 +4,6 @@ A process that resumes another machine's run must wait for that machine's Lease 
 shorten the wait, polling starts immediately, while the prober starts and the cluster is observed.
 """
 
-from __future__ import annotations
-
 import contextlib
 
 import anyio

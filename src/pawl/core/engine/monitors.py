@@ -1,7 +1,5 @@
 """Background tasks of a run: metric health checks, and alert silences for hosts being upgraded."""
 
-from __future__ import annotations
-
 import msgspec
 from anyio.abc import TaskGroup
 

@@ -4,8 +4,6 @@ A condition that must have held for some time, such as "all other voting members
 polls 2 seconds apart", can then use the previous step's observations instead of waiting again.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

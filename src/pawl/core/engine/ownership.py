@@ -5,8 +5,6 @@ journal of the run that it names contains the intent to set it. pawl ignores all
 never removes them.
 """
 
-from __future__ import annotations
-
 from pawl.core.engine.context import Context
 from pawl.core.ports.temporary_changes import TemporaryChange
 

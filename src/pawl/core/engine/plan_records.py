@@ -6,8 +6,6 @@ back a run. Workers' records are never read, because a worker is less trusted th
 plane. If pawl has no SSH access to any such host, a ConfigMap in kube-system has the records.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reads the Warning events of the pods that a stopped run names."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Perform only the staging steps of a plan, ahead of its run (`pawl run --prepare`)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Adjust the prober's load to what a run is doing."""
 
-from __future__ import annotations
-
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.ports.prober import Load, Prober
 

@@ -3,8 +3,6 @@
 An inspection takes up to 0.35 s of the host's CPU time, often while its API server is stopped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

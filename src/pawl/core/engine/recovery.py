@@ -12,8 +12,6 @@ because a run can fail between a stop and a start, be interrupted while stopping
 lose its journal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.engine.context import Context

@@ -1,7 +1,5 @@
 """Journal whether a rollback repairs the applications and components that were down at first."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from math import inf

@@ -1,7 +1,5 @@
 """Write a run's events to the journal and forward them to the progress display."""
 
-from __future__ import annotations
-
 from pawl.core.engine.fence import Fence
 from pawl.core.model import replay, run_state
 from pawl.core.model.events import (

@@ -5,8 +5,6 @@ down. Without SSH, a ConfigMap does. A run never depends on these records, so a 
 ignored. Their text is untrusted, and is only displayed.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from textwrap import shorten
 from typing import Annotated

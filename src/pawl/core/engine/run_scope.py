@@ -1,7 +1,5 @@
 """The objects that the parts of the engine share during one run."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from pawl.core.engine.active_steps import ActiveSteps

@@ -12,18 +12,14 @@ The runner performs steps through a `StepExecutor`. `pawl.core.steps` implements
 calling the function that is registered with `@performs` for the step's action.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
 
 import anyio
 from msgspec.structs import replace
 
-from pawl import __version__
 from pawl.core.decision.completion import Completion
 from pawl.core.decision.decide import Done, Halt, Start, Wait, decide
 from pawl.core.engine import plan_records, preparation, run_records, timing_records, upgrade_records
@@ -50,6 +46,7 @@ from pawl.core.model.conditions import Violated
 from pawl.core.model.errors import JournalLost, PawlError, Refused, Unreachable
 from pawl.core.model.events import Paused, RunEnded, RunStarted, StateObserved, StepDone, Waiting
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.pawl_version import __version__
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
 from pawl.core.planning.rollback.progress import urgent_repair
@@ -57,7 +54,6 @@ from pawl.core.ports.lock import LocalLock, LockRecord
 from pawl.core.rules.drift import same_cluster
 from pawl.core.rules.outages import is_api_down
 
-T = TypeVar("T")
 TICK_SECONDS = 1.0
 """The seconds between observations of the cluster while the run is waiting."""
 BUSY_TICK_SECONDS = 10.0
@@ -247,7 +243,7 @@ class Runner:
         await self._fence.release()
         return ended
 
-    async def _with_steps(self, operation: Callable[[StepRunner, Monitors], Awaitable[T]]) -> T:
+    async def _with_steps[T](self, operation: Callable[[StepRunner, Monitors], Awaitable[T]]) -> T:
         """Call `operation` with an object that executes the plan's steps, while the Lease is
         renewed in the background."""
         try:

@@ -4,8 +4,6 @@ A periodic observation reads everything except most of the healthy workers. In b
 hosts that the running steps affect are refreshed. The watch shows which nodes have changed.
 """
 
-from __future__ import annotations
-
 import anyio
 
 from pawl.core.engine.active_steps import ActiveSteps

@@ -8,13 +8,10 @@ Errors are handled by type:
 - `Fenced` means that another process controls the cluster. The run stops without any cleanup.
 """
 
-from __future__ import annotations
-
 import contextlib
 import traceback
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 import anyio
 from anyio.abc import TaskGroup
@@ -48,7 +45,6 @@ from pawl.core.rules import invariants
 from pawl.core.scheduling import scheduling
 from pawl.core.verify.checks.monitor import with_addresses
 
-T = TypeVar("T")
 TRANSIENT_ATTEMPTS = 6
 """The maximum number of tries for a step that keeps raising transient errors. After that, the
 step's attempt counts as failed."""
@@ -232,7 +228,7 @@ class StepRunner:
             self._journal.append(InternalError(traceback=trace, **self._journal.stamp()))
         return f"this is a bug in pawl: {error!r}. The traceback is in the journal."
 
-    async def with_retries(
+    async def with_retries[T](
         self, step: Step, state: ClusterState, operation: Callable[[Context], Awaitable[T]]
     ) -> T:
         """Run an operation, retrying after transient errors.

@@ -4,8 +4,6 @@ They are stored next to the causes of rollbacks (`run_records`). They affect onl
 so a record that cannot be read or written is ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 

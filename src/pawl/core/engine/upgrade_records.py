@@ -4,8 +4,6 @@ Each Kubernetes minor version has a ConfigMap in kube-system. Its content is unt
 `pawl.core.model.upgrade_record`).
 """
 
-from __future__ import annotations
-
 import base64
 import zlib
 
@@ -134,7 +132,7 @@ async def read(kube: Kube, state: ClusterState) -> Records:
             elif key.startswith(_RUN) or key == "plan":
                 try:
                     found.upgrades.append(_decode(key, data, minor))
-                except (ValueError, IndexError, msgspec.DecodeError, zlib.error):
+                except ValueError, IndexError, msgspec.DecodeError, zlib.error:
                     found.damaged.append(f"key {key} of the ConfigMap kube-system/{_name(minor)}")
     return found
 

@@ -1,7 +1,5 @@
 """Skip the remaining steps of workers that are deleted or stay unavailable during a run."""
 
-from __future__ import annotations
-
 from pawl.core.decision import dead_workers
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.model.actions.maintenance import BOOT_ID

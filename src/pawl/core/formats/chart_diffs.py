@@ -4,8 +4,6 @@ Charts generate certificates and passwords anew each time they are rendered. A p
 announces which fields change, but cannot promise their new values.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any

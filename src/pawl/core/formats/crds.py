@@ -1,7 +1,5 @@
 """Compare a chart's CustomResourceDefinition with the one in the cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pawl.core.formats.pruning import PRESERVE, Schema, keeps_everything

@@ -3,8 +3,6 @@
 Every field counts, except for those that `comparable` removes.
 """
 
-from __future__ import annotations
-
 import difflib
 import json
 import re

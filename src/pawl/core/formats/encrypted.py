@@ -1,7 +1,5 @@
 """Recognize files that git-crypt, SOPS or Ansible Vault encrypted."""
 
-from __future__ import annotations
-
 import re
 
 _GIT_CRYPT = b"\0GITCRYPT\0"

@@ -11,8 +11,6 @@ therefore read a local file, a file in a container image, or a remote binary ove
 about 10 KiB of a 100 MiB binary.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Generator

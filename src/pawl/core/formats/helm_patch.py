@@ -5,8 +5,6 @@ the chart that was changed in the cluster. It patches any other object only with
 between the two manifests (helm/helm, pkg/kube/client.go, `createPatch`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any

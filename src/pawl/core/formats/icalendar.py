@@ -1,7 +1,5 @@
 """Serialize events as iCalendar (RFC 5545)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 

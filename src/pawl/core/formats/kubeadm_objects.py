@@ -4,8 +4,6 @@ kubeadm replaces whole objects, and so deletes the operator's changes (kubernete
 pawl instead applies the difference between the output of the old and the new kubeadm.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from copy import deepcopy
 

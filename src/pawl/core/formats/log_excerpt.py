@@ -1,7 +1,5 @@
 """Select the lines of a component's log that explain why it did not start."""
 
-from __future__ import annotations
-
 import re
 
 from pawl.core.model.redaction import redact

@@ -1,7 +1,5 @@
 """Merge two independent changes of a JSON value, such as kubeadm's and the operator's."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pawl.core.formats.diffs import item_key

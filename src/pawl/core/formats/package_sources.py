@@ -4,8 +4,6 @@ Each minor version has its own repository, such as https://pkgs.k8s.io/core:/sta
 Mirrors change the host and the path, but keep the version as a path segment.
 """
 
-from __future__ import annotations
-
 import re
 
 from pawl.core.model.facts.cluster import Host

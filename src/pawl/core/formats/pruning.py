@@ -4,8 +4,6 @@ The API server prunes an object whenever it reads it, and the next write makes t
 rules are those of apiextensions-apiserver, pkg/apiserver/schema/pruning/algorithm.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -5,8 +5,6 @@ are indented. Two regular expressions therefore identify almost every manifest, 
 parsed. For 2 KB of YAML, this takes about 5 µs, compared with 1.2 ms in PyYAML's C parser.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

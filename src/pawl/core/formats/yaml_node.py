@@ -1,7 +1,5 @@
 """A parsed YAML or JSON document that records the line number of every value."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

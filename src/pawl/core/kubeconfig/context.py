@@ -4,8 +4,6 @@ The credentials give full access to the cluster, so they are sent only to a serv
 certificate. Verification uses the kubeconfig's CA, or the system trust store if none is set.
 """
 
-from __future__ import annotations
-
 import base64
 import ssl
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The result of a login."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass, field
 

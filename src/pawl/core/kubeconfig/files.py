@@ -1,7 +1,5 @@
 """Read and merge kubeconfig files, and select a context, as kubectl does."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

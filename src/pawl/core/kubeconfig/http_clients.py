@@ -4,8 +4,6 @@ They select the proxy of each request with `environment_proxy`, also after a red
 selection differs from kubectl's: it ignores CIDR ranges in $NO_PROXY, and does not exempt loopback.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterator
 from contextlib import contextmanager

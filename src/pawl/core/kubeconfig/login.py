@@ -1,7 +1,5 @@
 """Obtain and renew the credentials of a kubeconfig user."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import time
@@ -12,6 +10,7 @@ from pawl.core.kubeconfig.context import Context
 from pawl.core.kubeconfig.credential import Credential, CredentialsUnavailable
 from pawl.core.kubeconfig.files import kubeconfig_error
 from pawl.core.kubeconfig.plugin import run_plugin
+lazy from pawl.core.kubeconfig.oidc import oidc_credential
 
 RETRY_SECONDS = 10.0
 """The minimum time between logins that fail or whose credentials the API server rejects."""
@@ -81,8 +80,6 @@ class Login:
             if self._plugin:
                 credential = await run_plugin(self.context, self._plugin)
             else:
-                from pawl.core.kubeconfig.oidc import oidc_credential  # httpx2 is slow to import
-
                 credential = await asyncio.to_thread(
                     oidc_credential, self.context.path, self.context.user_name
                 )

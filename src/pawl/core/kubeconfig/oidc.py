@@ -4,8 +4,6 @@ An identity provider may accept each refresh token only once. Like kubectl, pawl
 new tokens in the kubeconfig. A lock keeps pawl and the prober from refreshing at the same time.
 """
 
-from __future__ import annotations
-
 import base64
 import fcntl
 import os
@@ -121,9 +119,7 @@ def _save(path: Path, user: str, tokens: dict[str, str]) -> None:
     if tokens.items() <= settings.items():
         return
     settings.update(tokens)
-    with tempfile.NamedTemporaryFile(
-        "w", dir=path.parent, prefix=".pawl-", delete=False, encoding="utf-8"
-    ) as file:
+    with tempfile.NamedTemporaryFile("w", dir=path.parent, prefix=".pawl-", delete=False) as file:
         if os.geteuid() == 0:  # keep the owner under sudo
             os.fchown(file.fileno(), path.stat().st_uid, path.stat().st_gid)
         file.write(dump(document))

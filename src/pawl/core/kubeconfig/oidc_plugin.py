@@ -1,7 +1,5 @@
 """The credential plugin through which child processes share the OIDC login of a kubeconfig."""
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -1,7 +1,5 @@
 """Resolve a kubeconfig's current context once, for pawl and all of its child processes."""
 
-from __future__ import annotations
-
 import copy
 import os
 import sys
@@ -75,9 +73,7 @@ class PinnedKubeconfig:
 
     def _write(self, path: Path, server: str, tls_server_name: str) -> str:
         document = self._child_document(server, tls_server_name)
-        with tempfile.NamedTemporaryFile(
-            "w", dir=path.parent, delete=False, encoding="utf-8"
-        ) as file:
+        with tempfile.NamedTemporaryFile("w", dir=path.parent, delete=False) as file:
             file.write(dump(document))
         os.replace(file.name, path)
         return str(path)

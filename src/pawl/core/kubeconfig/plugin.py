@@ -1,7 +1,5 @@
 """Run exec credential plugins (client.authentication.k8s.io/v1 and v1beta1)."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import logging

@@ -4,8 +4,6 @@ A small shell process waits for the end of a pipe, and then deletes the director
 that pipe when pawl and the commands that inherit it have exited, whatever the cause.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

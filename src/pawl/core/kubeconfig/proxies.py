@@ -1,7 +1,5 @@
 """Select a proxy from the environment, like kubectl (golang.org/x/net/http/httpproxy)."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from ipaddress import ip_address, ip_network

@@ -1,12 +1,12 @@
 """TLS client contexts that accept the same CAs as Go clients, such as kubectl and etcdctl."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import tempfile
 from datetime import UTC, datetime
 from pathlib import Path
+
+lazy from cryptography import x509
 
 from pawl.core.model.errors import ConfigError
 
@@ -43,8 +43,6 @@ def etcd_context(ca: Path, certificate: Path, key: Path) -> ssl.SSLContext:
 
 def expiry_problem(certificate: str) -> str | None:
     """Return a message if the first certificate in a PEM bundle has expired, otherwise None."""
-    from cryptography import x509  # slow to import, and only needed to connect
-
     end = x509.load_pem_x509_certificate(certificate.encode()).not_valid_after_utc
     if end > datetime.now(UTC):
         return None
@@ -58,14 +56,12 @@ def load_key_pair(context: ssl.SSLContext, pem: str) -> None:
     file, readable only by its owner, elsewhere.
     """
     if hasattr(os, "memfd_create"):
-        with open(
-            os.memfd_create("pawl-credential", os.MFD_CLOEXEC), "w", encoding="utf-8"
-        ) as file:
+        with open(os.memfd_create("pawl-credential", os.MFD_CLOEXEC), "w") as file:
             file.write(pem)
             file.flush()
             context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", password=_no_passphrase)
         return
-    with tempfile.NamedTemporaryFile("w", encoding="utf-8") as named:
+    with tempfile.NamedTemporaryFile("w") as named:
         named.write(pem)
         named.flush()
         context.load_cert_chain(named.name, password=_no_passphrase)

@@ -1,7 +1,5 @@
 """Convert CPU architecture names to the GOARCH values that release artifacts use."""
 
-from __future__ import annotations
-
 _GOARCH = {"x86_64": "amd64", "aarch64": "arm64"}
 """The Kubernetes architectures for which `uname -m` and RPM use a different name."""
 

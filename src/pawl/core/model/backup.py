@@ -4,8 +4,6 @@ pawl deletes a snapshot only if a `backup-etcd` step recorded its path and SHA-2
 files in the same directory, from an operator or another cluster, are never deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from pawl.core.model.events import BackupRecord

@@ -5,8 +5,6 @@ the files are staged, when the version is selected, and when the binary runs. A 
 never accepted as proof of a version.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 import msgspec

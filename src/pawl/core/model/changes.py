@@ -3,8 +3,6 @@
 `formats.diffs` creates every `diff`, and removes the secrets from it.
 """
 
-from __future__ import annotations
-
 from typing import Any, Literal
 
 import msgspec

@@ -3,8 +3,6 @@
 Only `HOLDS` permits the action. A check cannot pass by returning nothing.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal
 

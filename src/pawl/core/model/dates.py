@@ -1,7 +1,5 @@
 """UTC dates in the form "2027-01-31", which can be compared as strings."""
 
-from __future__ import annotations
-
 import datetime
 
 
@@ -22,5 +20,5 @@ def unix_time(timestamp: str | None) -> float | None:
     """Convert an RFC 3339 timestamp to a Unix time. Return None if it is missing or invalid."""
     try:
         return datetime.datetime.fromisoformat(timestamp).timestamp() if timestamp else None
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None

@@ -1,7 +1,5 @@
 """The application downtime that a plan announces."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """Format and parse durations."""
 
-from __future__ import annotations
-
 import re
 
 _PART = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h)")

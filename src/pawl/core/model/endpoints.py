@@ -1,7 +1,5 @@
 """Parse and validate host names, IP addresses and URLs from untrusted sources."""
 
-from __future__ import annotations
-
 import re
 from ipaddress import ip_address
 from urllib.parse import urlsplit

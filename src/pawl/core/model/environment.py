@@ -1,7 +1,5 @@
 """Build the environment of child processes, without the sudo password or another cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 SUDO_PASSWORD_VARIABLE = "PAWL_SUDO_PASSWORD"

@@ -18,16 +18,12 @@
 Adapters and executors raise only these, so the runner does not depend on any adapter's exceptions.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from pawl.core.model.text import escape_controls
-
-if TYPE_CHECKING:
-    from pawl.core.model.findings import Finding
+lazy from pawl.core.model.findings import Finding
+lazy from pawl.core.model.similar_findings import merge_reasons
 
 PASSWORD = re.compile(r"(?<=://)[^\s`/?#]*:[^\s`]*(?=@)|(?<=password=)[^&\s`]+")
 """Matches the credentials in a URL: "user:password", or the value of a password parameter."""
@@ -69,8 +65,6 @@ class Refused(PawlError):
     """
 
     def __init__(self, reasons: Sequence[str], blockers: Sequence[Finding] = ()) -> None:
-        from pawl.core.model.similar_findings import merge_reasons  # It slows down startup.
-
         self.blockers = tuple(blockers)
         self.reasons = tuple(reasons)
         super().__init__("refused:\n" + "\n".join(f"  - {r}" for r in merge_reasons(reasons)))

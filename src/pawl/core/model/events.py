@@ -4,10 +4,8 @@ The journal records who did what and when. It is never the source of truth for t
 so losing it affects reports but not the safety of the cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
-from typing import Literal, TypeVar
+from typing import Literal
 
 import msgspec
 
@@ -19,7 +17,6 @@ from pawl.core.model.pod_network import NodeResult
 from pawl.core.model.rehearsal import Rehearsal
 from pawl.core.model.verification import BacktestResult, MetricEvaluation, Outcome
 
-E = TypeVar("E", bound="Event")
 RequestState = Literal["waiting", "scheduled", "failed"]
 
 
@@ -491,7 +488,7 @@ AnyEvent = (
 )
 
 
-def of_type(events: Iterable[Event], kind: type[E]) -> list[E]:
+def of_type[E: "Event"](events: Iterable[Event], kind: type[E]) -> list[E]:
     """Return the events of one type, in order."""
     return [event for event in events if isinstance(event, kind)]
 

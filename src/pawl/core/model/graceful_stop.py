@@ -1,7 +1,5 @@
 """The settings that pawl adds to an API server's manifest so that it shuts down gracefully."""
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.model.names import LongFlag

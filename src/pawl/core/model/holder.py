@@ -1,7 +1,5 @@
 """Format the identity of the process that holds a cluster's lock, for display."""
 
-from __future__ import annotations
-
 
 def describe_holder(holder: str) -> str:
     """Format the identity of a pawl process (from `engine.identity`) for display, such as "process

@@ -1,7 +1,5 @@
 """Parse integers from untrusted text."""
 
-from __future__ import annotations
-
 _DIGITS = 18
 """The largest number of digits that always fits in 64 bits."""
 

@@ -1,17 +1,14 @@
 """Decodes JSON that may be malformed or malicious."""
 
-from __future__ import annotations
-
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 import msgspec
 
-T = TypeVar("T")
 Data = bytes | memoryview | str | msgspec.Raw
 
 
 @overload
-def decode_json(data: Data, kind: type[T], *, strict: bool = True) -> T: ...
+def decode_json[T](data: Data, kind: type[T], *, strict: bool = True) -> T: ...
 @overload
 def decode_json(data: Data, kind: Any = Any, *, strict: bool = True) -> Any: ...
 def decode_json(data: Data, kind: Any = Any, *, strict: bool = True) -> Any:

@@ -1,7 +1,5 @@
 """Convert data that another version of pawl stored to this version's types."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from types import UnionType
 from typing import Any, Union, get_args, get_origin

@@ -4,8 +4,6 @@ msgspec checks the patterns when it decodes a plan. None of them allows a slash,
 leading dash or dot, so a value cannot leave its directory or be read as an option.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The base class of the messages that notifiers deliver."""
 
-from __future__ import annotations
-
 import msgspec
 
 

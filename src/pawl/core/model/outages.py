@@ -1,7 +1,5 @@
 """The journal records of application availability during a run."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

@@ -5,8 +5,6 @@ again when the packages are staged. See deb-version(7) and deb-control(5). RPM o
 of ordinary releases in the same way.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 

@@ -4,19 +4,16 @@ Documents contain no scripts and load no external resources. The shared layout, 
 stylesheet are in the `templates` directory next to this module. The web UI uses them too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING
+
+lazy import jinja2
+lazy from jinja2 import Environment
+lazy from jinja2.runtime import Context
 
 from pawl.core.model.text import escape_controls
 from pawl.core.model.typed_text import split_typed
-
-if TYPE_CHECKING:
-    from jinja2 import Environment
-    from jinja2.runtime import Context
 
 SHARED_TEMPLATES = Path(__file__).parent / "templates"
 
@@ -31,8 +28,6 @@ def render_template(template: Path, /, **values: object) -> str:
 
 @cache
 def _environment(directory: Path) -> Environment:
-    import jinja2  # Imported lazily, because most commands render no HTML.
-
     environment = jinja2.Environment(
         loader=jinja2.FileSystemLoader([directory, SHARED_TEMPLATES]),
         autoescape=True,

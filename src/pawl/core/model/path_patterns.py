@@ -1,7 +1,5 @@
 """Match the path patterns used in waivers and `--exclude`."""
 
-from __future__ import annotations
-
 import fnmatch
 
 

@@ -5,17 +5,14 @@ excluding the digest itself. An approval refers to this digest, so a modified pl
 without a new approval.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shlex
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, Literal
 
 import msgspec
 
-from pawl import __version__
 from pawl.core.model.actions import AnyAction, Finalization, RepairMachine, StageBinaries
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.changes import AnnouncedChange
@@ -29,6 +26,7 @@ from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.lenient import convert_known
 from pawl.core.model.names import Name, OptionalName, OptionalVersion
+from pawl.core.model.pawl_version import __version__
 from pawl.core.model.planned_change import PlannedChange
 from pawl.core.model.redaction import redact_messages
 from pawl.core.model.release_notes import EvaluatedNote
@@ -467,7 +465,6 @@ class ForeignPlan(Plan, frozen=True, kw_only=True):
         )
 
 
-AnyPlan = TypeVar("AnyPlan", bound=Plan)
 _KIND_PREFIXES = (
     ("rollback/repair/", "rollback-repair"),
     ("rollback/", "rollback"),
@@ -524,7 +521,7 @@ def decode(data: bytes, *, allow_other_schema: bool = False) -> Plan:
     raise ValueError(problem if problem and foreign.schema == SCHEMA else foreign.refusal())
 
 
-def _with_kind(plan: AnyPlan) -> AnyPlan:
+def _with_kind[AnyPlan: Plan](plan: AnyPlan) -> AnyPlan:
     """Derive the kind of a plan whose format records it only in the IDs of its steps."""
     if plan.schema > SCHEMA_WITHOUT_KIND:
         return plan

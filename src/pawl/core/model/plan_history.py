@@ -1,8 +1,6 @@
 """What the journal records about plans outside their runs: who wrote, approved, started or canceled
 each one."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 

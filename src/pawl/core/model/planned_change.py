@@ -1,7 +1,5 @@
 """The temporary changes that a plan allows while a workload's pods are moved."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

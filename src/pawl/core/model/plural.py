@@ -1,7 +1,5 @@
 """Format counts and lists for messages."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 _SINGULAR = {"are": "is", "were": "was", "have": "has"}

@@ -1,7 +1,5 @@
 """The results of the pod network check, and the rules that compare them with the baseline."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Literal
 

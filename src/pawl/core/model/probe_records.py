@@ -9,8 +9,6 @@ The prober writes a `Tick` every second as a heartbeat. A second without a tick 
 and a report must never show it as free of errors.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import math

@@ -7,18 +7,14 @@ Redaction is the second line of defense. The first is that pawl never logs reque
 contents, environments or the standard output of a command.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shlex
 from collections.abc import Iterable
 from functools import lru_cache
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
-
-T = TypeVar("T")
 
 REDACTED = "[redacted]"
 _MESSAGE_FIELDS = {
@@ -119,7 +115,7 @@ def _redact_message(text: str) -> str:
     return text
 
 
-def redact_messages(record: T) -> T:
+def redact_messages[T](record: T) -> T:
     """Return an event or a part of a plan with its messages and commands redacted, at any depth."""
     return cast(T, _redact_fields(record, is_message=False))
 

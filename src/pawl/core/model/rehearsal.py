@@ -4,8 +4,6 @@
 contains object names and field paths, but never the values of fields.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Literal
 

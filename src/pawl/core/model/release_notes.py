@@ -1,8 +1,6 @@
 """The Kubernetes release notes that matter for an upgrade, and whether each applies to a given
 cluster."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from typing import Annotated, Literal

@@ -1,7 +1,5 @@
 """Computes the state of a run by replaying its journal events."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import assert_never
 

@@ -5,8 +5,6 @@ the start of its first step until the end of its last step, and the next node st
 slot is free.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

@@ -5,8 +5,6 @@ effect is always checked against the cluster (`Action.is_complete`). An empty jo
 has not started, so losing the journal loses history and repeats soaks and approvals, but is safe.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.model.actions.action import Action

@@ -1,17 +1,12 @@
 """Group findings that differ only in the affected object, so that the same problem on 100 nodes is
 reported on one line."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 from pawl.core.model.findings import Code
-
-if TYPE_CHECKING:
-    from pawl.core.model.facts.cluster import Unread
+lazy from pawl.core.model.facts.cluster import Unread
 
 MAX_NAMES = 3
 """The maximum number of additional objects that a merged finding lists by name. The rest are only

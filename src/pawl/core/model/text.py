@@ -5,10 +5,9 @@ clear the screen, set the title or write to the clipboard), characters that reve
 direction, or markup.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
+lazy from html import escape
 
 _CONTROL_CHARACTERS = re.compile(
     "[\x00-\x08\x0b-\x1f\x7f-\x9f"  # C0 but tab and newline, DEL, C1
@@ -66,6 +65,4 @@ def markdown_table(
 
 def html(text: str) -> str:
     """Return the text escaped for HTML and SVG, between tags and in quoted attributes."""
-    from html import escape  # Imported lazily, because its entity table slows down startup.
-
     return escape(escape_controls(text))

@@ -3,8 +3,6 @@
 pawl adds options to the commands in its own messages, and formats their backticks as code.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator
 

@@ -4,8 +4,6 @@ A record can come from a ConfigMap that others can write to. It therefore contai
 or checksum, and msgspec validates every name and version when it decodes one.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct

@@ -1,7 +1,5 @@
 """The results of metric checks, backtests and verification packs, as the journal stores them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Literal
 

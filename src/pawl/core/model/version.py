@@ -5,8 +5,6 @@ minor, patch and pre-release, and ignores build metadata (https://semver.org, it
 represents a minor version such as 1.36 or 3.5, which the version skew rules use.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from dataclasses import dataclass

@@ -9,8 +9,6 @@ API, flag and feature gate removals are release data (`core/release_data`), and 
 versions are in `core/preflight/etcd`.
 """
 
-from __future__ import annotations
-
 from pawl.core.model.kubeadm_images import KUBEADM_IMAGES
 from pawl.core.model.version import Minor, Version
 

@@ -5,13 +5,11 @@ severity and the waiver's reason. Findings that protect the run itself, such as 
 member, a version skew violation or a full disk, cannot be waived.
 """
 
-from __future__ import annotations
-
 import fnmatch
 import re
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 
@@ -117,9 +115,6 @@ class Waiver(
         )
 
 
-F = TypeVar("F", bound=Waivable)
-
-
 def decode(
     data: object,
     where: str,
@@ -211,7 +206,7 @@ def _matches_any_name(pattern: str) -> bool:
     return "*" in names and not re.search(r"\w", names)
 
 
-def mark(
+def mark[F: Waivable](
     findings: Iterable[F], waivers: Sequence[Waiver], today: str
 ) -> tuple[tuple[F, ...], set[Waiver], set[Waiver], set[Waiver]]:
     """Mark each finding as waived if it matches a waiver that is still valid on the date `today`.

@@ -4,8 +4,6 @@ The add-ons that kubeadm manages are upgraded after the last API server. Add-ons
 in pawl.yaml are upgraded at the start of the plan, after the last node, or in each hop.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Plans API server restarts: their order, their user impact and the graceful shutdown."""
 
-from __future__ import annotations
-
 from pawl.core.model.actions import AnyAction, MaintainNode
 from pawl.core.model.actions.action import ComponentAction
 from pawl.core.model.actions.api_server import ApiServerAction

@@ -7,8 +7,6 @@ come from an untrusted plan: add a fact here only if a wrong value is as harmles
 between planning and running.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.model.facts import edits, markers

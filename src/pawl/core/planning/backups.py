@@ -6,8 +6,6 @@ must exist, be verified, and lack at most the last few minutes of writes.
 takes it. If the approval is delayed, `steps.backup.refresh_snapshot` takes a new snapshot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from pawl.core.model.actions import BackupEtcd, Finalization

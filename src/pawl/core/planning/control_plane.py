@@ -19,8 +19,6 @@ the kubelet (see `control_plane_nodes`).
 `pawl.core.planning.groups` plans a control plane whose machines are replaced.
 """
 
-from __future__ import annotations
-
 from pawl.core.model.actions import FinalizeApiServer, UpgradeApiServer
 from pawl.core.model.actions.checkpoints import CheckpointCondition
 from pawl.core.model.actions.controllers import CONTROLLERS

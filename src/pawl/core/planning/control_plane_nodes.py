@@ -11,8 +11,6 @@ through the load balancer must wait until every API server serves the new minor 
 kubelet must wait, or skips a minor version, the controllers still share the API server's step.
 """
 
-from __future__ import annotations
-
 from pawl.core.model.actions import FinalizeApiServer, UpgradeControlPlaneNode
 from pawl.core.model.facts import stacked
 from pawl.core.model.facts.cluster import ClusterState, Controller, Node

@@ -1,7 +1,5 @@
 """Plans the return of API servers and controllers to an older release."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.model.actions import BackupEtcd

@@ -4,8 +4,6 @@ Upgrades and rollbacks call the same functions in a different order. A step ther
 user impact in both directions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.model.actions import (

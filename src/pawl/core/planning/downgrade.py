@@ -5,8 +5,6 @@ exception is the controllers, which come first because they need no drain. Each 
 observed state with the target, so it does not matter which tool upgraded the cluster.
 """
 
-from __future__ import annotations
-
 from pawl.core.model.actions import BackupEtcd, CheckRollbackReadiness, MaintainNode, UntaintNodes
 from pawl.core.model.actions.maintenance import Maintenance
 from pawl.core.model.facts import machines, markers

@@ -1,7 +1,5 @@
 """Predicts the application downtime that a plan announces."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ against the safety invariants there. A step whose result is already in place is 
 made after a crash contains exactly the remaining steps, with the same IDs.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ workers. The nodes are then newer than the emulated version, which the version s
 allow (KEP-4330), so the operator must choose it with `pawl rollback --emulate`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.core.model.actions import CheckNodeHealth

@@ -20,8 +20,6 @@ Stacked etcd can also get its last patch release and minor version during the AP
 `etcd_sharing` describes that order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.model.actions import (

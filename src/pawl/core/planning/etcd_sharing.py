@@ -17,8 +17,6 @@ A plan with several Kubernetes minor versions installs the patch release with th
 minor version with the last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.model.facts import stacked

@@ -9,8 +9,6 @@ kubeadm configures a joining control plane machine from kubeadm-config, so that 
 just before the template. `planning.stacked_etcd` chooses the etcd release of such machines.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from msgspec import UNSET, UnsetType

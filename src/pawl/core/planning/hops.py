@@ -4,8 +4,6 @@ Snapshots, soaks and approvals name no release, but each precedes the change tha
 rules here use only the actions and their order, so they also apply to plans of earlier formats.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

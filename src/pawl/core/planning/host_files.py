@@ -4,8 +4,6 @@ pawl edits only the image and the flags of a component, and kubeadm may perform 
 that are listed here. guard.sh and `adapters.kubeadm.kubelet_files` revert any other change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.core.model.actions import MigrateKubeletConfig, SyncKubeadmConfig, UpgradeNode

@@ -3,8 +3,6 @@
 `pawl.core.planning.kubespray` does the same for Kubespray.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ kubeadm takes the machine's versions from kubeadm-config, including that of stac
 cluster version rises when the last old member is removed, so its approval precedes that machine.
 """
 
-from __future__ import annotations
-
 from msgspec import UNSET, UnsetType
 
 from pawl.core.model.actions import PublishTemplate, Soak

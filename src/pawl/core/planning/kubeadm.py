@@ -1,8 +1,6 @@
 """Plan the steps that pre-pull container images and update kubeadm-config in clusters that kubeadm
 created."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.model.actions import (

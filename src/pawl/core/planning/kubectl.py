@@ -5,8 +5,6 @@ kubectl is supported within one minor version of every API server
 because a plan and its digest must not depend on the workstation.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from pawl.core.model.plan import Plan

@@ -9,8 +9,6 @@ the inventory must therefore name no older minor version than any member runs. p
 `etcd_version` before the first member of each new minor version, and lowers it only at the end.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 

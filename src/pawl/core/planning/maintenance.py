@@ -4,8 +4,6 @@ Hooks run at every drain. The work that is needed only once (on-demand hooks, th
 and the reboot) joins the node's first drain, because a later kubelet may depend on it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pawl.core.model.actions import RenewCertificates

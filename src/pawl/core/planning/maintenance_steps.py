@@ -5,8 +5,6 @@ etcd is defragmented first. Control plane and etcd hosts follow, one at a time, 
 pool, with the same canary, soak and concurrency as in an upgrade.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Validates the nodes that `--node` selects, and adds the approvals of `--confirm-nodes`."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.model.actions import NodeAction, ReplaceMachine

@@ -9,8 +9,6 @@ hosts that run a kubelet are upgraded one at a time, before the workers. If metr
 enabled, the last nodes also soak.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.model.actions import ReplaceMachine, UpgradeKubeProxy, UpgradeNode

@@ -1,7 +1,5 @@
 """Describes the components that a completed run has left at another version than its target."""
 
-from __future__ import annotations
-
 from pawl.core.model.actions.controllers import CORE_CONTROLLERS
 from pawl.core.model.facts.add_ons import (
     KUBEADM_ADD_ONS,

@@ -1,8 +1,6 @@
 """Render a summary of a plan that fits on one screen. The full listing, with every step and
 checksum, is in `render.text`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import groupby
 

@@ -3,8 +3,6 @@
 Every field must be equal, including fields that are added later, unless `_comparable` exempts it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 

@@ -1,7 +1,5 @@
 """List the releases that a plan installs, and their official container images."""
 
-from __future__ import annotations
-
 from pawl.core.model.actions import (
     ReplaceMachine,
     StageImages,

@@ -16,8 +16,6 @@ A rollback is a plan for a target with older versions. `downgrade` orders its st
 what only it can look up, and then seals the plan once, with `Plan.with_digest`.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence

@@ -3,8 +3,6 @@
 Most problems affect only some configurations, so none of these findings blocks a plan.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 

@@ -4,8 +4,6 @@ There are three levels of detail: `summary` (a few lines), `table` (one line per
 (each step's description, risk, duration, user impact and rollback path). See also `overview`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import chain, groupby

@@ -5,8 +5,6 @@ planned afterward. A component that is down has no clients, so the limit of one 
 the version skew policy do not delay its repair.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from msgspec import UNSET
@@ -337,9 +335,8 @@ def lowers_served_version(state: ClusterState, repairs: Sequence[Action]) -> boo
             case RepairMachine(role="control-plane"):  # No API server reports its version.
                 return Minor.parse(action.source) > Minor.parse(action.target)
             case RepairComponent(component="kube-apiserver") | ReplaceMachine(role="control-plane"):
-                if not rollback_limits.is_finalized(state, Minor.parse(action.target)):
-                    continue  # Python 3.11.2 does not trace this branch if it is implicit.
-                return True
+                if rollback_limits.is_finalized(state, Minor.parse(action.target)):
+                    return True
     return False
 
 

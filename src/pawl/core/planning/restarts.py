@@ -1,7 +1,5 @@
 """Predicts how often a plan restarts static pods and how often it causes API downtime."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

@@ -9,8 +9,6 @@ zone depend only on that first node. The number of dependencies is therefore lin
 nodes. Within a zone, each step's `Slot` limits the concurrency at run time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import groupby
 

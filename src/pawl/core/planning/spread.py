@@ -1,7 +1,5 @@
 """Plans the step that spreads replicas again after the last drain."""
 
-from __future__ import annotations
-
 from pawl.core.model.actions import SpreadReplicas
 from pawl.core.planning.draft import Draft
 

@@ -5,8 +5,6 @@ first Kubernetes rollout whose kubeadm can start it, so the usual upgrade replac
 once. Any other release gets a rollout of its own, with the running Kubernetes version.
 """
 
-from __future__ import annotations
-
 from pawl.core.model.actions import BackupEtcd
 from pawl.core.model.findings import Code
 from pawl.core.model.version import Version

@@ -1,7 +1,5 @@
 """The interface for reading and upgrading cluster add-ons."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Protocol
 

@@ -5,8 +5,6 @@ its SHA-256 checksum when it is returned. The source (a local path, the cache, t
 or a custom source) is recorded, but does not affect the caller.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Protocol

@@ -4,8 +4,6 @@ The time that a server needs to leave and rejoin depends only on the kind of loa
 (`core/model/settings/balancing.py`), so the planner can estimate it without using this port.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from pawl.core.model.facts.cluster import BalancerMember

@@ -1,8 +1,6 @@
 """The interface for reading the time and sleeping, which lets tests run upgrades in virtual
 time."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 

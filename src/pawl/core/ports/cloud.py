@@ -1,7 +1,5 @@
 """The interface to pawl's credentials for the cloud that runs the machines or the load balancer."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

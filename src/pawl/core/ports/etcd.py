@@ -1,8 +1,6 @@
 """The interface for etcd maintenance operations. The status of etcd members is read separately,
 through the `Observer` interface."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 from typing import IO, Protocol

@@ -7,8 +7,6 @@ Every method raises `Unreachable` or `Temporary` for a failure that a retry can 
 `StepFailed` for any other failure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """The interface for running the hooks that pawl.yaml defines."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Protocol
 

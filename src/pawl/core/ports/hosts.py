@@ -8,8 +8,6 @@ the highest epoch that it has seen and rejects a lower one with `Fenced`, atomic
 change, so a suspended or duplicate process cannot change anything. All operations are idempotent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Literal, Protocol

@@ -1,8 +1,6 @@
 """Interfaces for checking that the target version accepts each host's flags and configuration
 files, by running its binaries locally."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

@@ -1,10 +1,8 @@
 """The append-only journal of plans, approvals and events."""
 
-from __future__ import annotations
-
 from typing import Protocol, TypedDict
 
-from pawl.core.model.events import AnyEvent, E
+from pawl.core.model.events import AnyEvent, Event
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState
 
@@ -58,7 +56,7 @@ class Journal(Protocol):
         """Return the IDs of all runs, newest first."""
         ...
 
-    def find(self, kind: type[E]) -> list[E]:
+    def find[E: Event](self, kind: type[E]) -> list[E]:
         """Return the events of one type from all runs, oldest first."""
         ...
 

@@ -5,19 +5,15 @@ Pods are evicted through the Eviction API. A 429 response means that a PodDisrup
 does not currently allow the eviction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 import msgspec
 
 from pawl.core.model.conditions import Verdict
 from pawl.core.model.facts.cluster import KubeadmState, Taint
 from pawl.core.model.facts.workloads import ForcedRestart
-
-if TYPE_CHECKING:
-    from pawl.core.ports.watch import WatchEvent
+lazy from pawl.core.ports.watch import WatchEvent
 
 CRASH_LOOP_SECONDS = 600.0
 """The seconds that a container must run before the kubelet resets its restart backoff

@@ -1,7 +1,5 @@
 """The interface to the operator's Kubespray inventory."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from pawl.core.model.facts.cluster import ClusterState

@@ -4,8 +4,6 @@ kube-system/pawl.
 `pawl.core.engine.election` decides when the Lease can be acquired.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 import msgspec

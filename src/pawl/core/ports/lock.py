@@ -1,8 +1,6 @@
 """The interface for the local lock, which allows only one pawl process on a workstation to change a
 given cluster."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 import msgspec

@@ -4,8 +4,6 @@ An unavailable server raises `Unreachable`, which is transient and never counts 
 rejected query raises `MetricsRefused` with the server's message, and needs an operator to fix it.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from pawl.core.model.errors import PawlError

@@ -1,8 +1,6 @@
 """The interface for reading the current state of the cluster. Every `ClusterState` comes from
 it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Literal, NamedTuple, Protocol
 

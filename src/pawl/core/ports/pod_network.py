@@ -1,7 +1,5 @@
 """The interface for testing the pod network with short-lived pods."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

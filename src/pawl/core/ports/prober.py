@@ -1,8 +1,6 @@
 """The interface for controlling the prober, a separate process that sends client traffic to the
 cluster during an upgrade and records the results."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import StrEnum
 from typing import Protocol

@@ -4,8 +4,6 @@ The live observer and the simulator both call `refresh`, so a step that omits a 
 outdated value in a test as on a real cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import NamedTuple, Protocol
 

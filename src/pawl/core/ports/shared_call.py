@@ -1,26 +1,22 @@
 """Combines concurrent requests for an expensive read of the whole cluster into one read."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
 
 import anyio
 
-T = TypeVar("T")
 SLOW_READ_SECONDS, REST_RATIO, MAX_REST_SECONDS = 0.5, 5.0, 15.0
 """After a slow read, the next one is delayed by `REST_RATIO` times its duration, up to the maximum.
 Otherwise, the analysis of 10,000 pods runs continuously, and delays every other task."""
 
 
-class _Batch(Generic[T]):
+class _Batch[T]:
     def __init__(self) -> None:
         self.keys: dict[str, None] = {}
         self.lock = anyio.Lock()
         self.outcome: tuple[T] | Exception | None = None
 
 
-class SharedCall(Generic[T]):
+class SharedCall[T]:
     """Runs at most `limit` reads at once. The callers that have to wait share the next read.
 
     A caller never receives the result of a read that began before its call, so the result is as

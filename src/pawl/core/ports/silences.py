@@ -1,7 +1,5 @@
 """The interface for managing Alertmanager silences. Each silence expires unless pawl renews it."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 import msgspec

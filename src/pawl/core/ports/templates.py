@@ -1,7 +1,5 @@
 """The interface to the Terraform code and the commands that define the groups' templates."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 

@@ -5,8 +5,6 @@ Each change is written together with a marker that names the run and the previou
 resumed run can revert it. All operations are idempotent.
 """
 
-from __future__ import annotations
-
 from typing import Literal, Protocol
 
 import msgspec

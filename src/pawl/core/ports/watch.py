@@ -5,8 +5,6 @@ A watch starts with a full list of each kind and continues with individual chang
 resume (410 Gone), it sends a new list that replaces all previous objects of that kind.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """The interface for reading the cluster's workloads and the dependencies between them."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from pawl.core.model.kube.facts import Workloads

@@ -5,8 +5,6 @@ becomes a warning. The exception is the rollback of a finalized upgrade, which i
 it does not start if it would stop a component that could not start again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ The checks turn this evidence into findings. Skipped lookups are listed in `skip
 the reason, and become part of the plan, so that a skipped check is never mistaken for a passed one.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.drain.planning.forecast import DrainForecast

@@ -10,8 +10,6 @@ Vendor matrices differ in meaning, so each row keeps the vendor's term in `basis
 range, it is only *untested*.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable
 from typing import Literal

@@ -1,7 +1,5 @@
 """Find the add-on releases that keep an add-on supported throughout a Kubernetes upgrade."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Collection, Iterable, Sequence
 from typing import Literal, NamedTuple

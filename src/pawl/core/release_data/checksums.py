@@ -5,8 +5,6 @@ A user's corrections do not apply to them. Custom builds need a SHA256SUMS file
 (docs/reference/artifacts.md).
 """
 
-from __future__ import annotations
-
 import functools
 from typing import Annotated
 

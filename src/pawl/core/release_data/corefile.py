@@ -10,8 +10,6 @@ quoted arguments can contain spaces, and `import` and `(snippet)` work as in Cad
 (coredns.io/manual/configuration).
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Corrections are validated strictly, because a mistyped row could silently hide an API removal.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections import Counter

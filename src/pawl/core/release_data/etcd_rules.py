@@ -4,8 +4,6 @@ rules.
 The rules in `data/etcd_rules.json` are model-labelled. Every row cites its source.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.model.json_input import decode_json

@@ -4,8 +4,6 @@
 is generated from the notes of Kubernetes' patch releases. Every row cites its source.
 """
 
-from __future__ import annotations
-
 import functools
 
 from pawl.core.model.version import Version

@@ -5,8 +5,6 @@ Queries for a minor version that the data does not cover are rejected, because a
 wrongly suggest that nothing was removed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@ Minor versions are strings such as "1.25", and "" means "not yet" or "unknown".
 docs/how-to/release-data.md describes the contents, derivation and limits of each table.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Literal
 

@@ -1,11 +1,9 @@
 """Provides access to pawl's data about Kubernetes and etcd releases. Each table is decoded on first
 use and merged with the user's corrections."""
 
-from __future__ import annotations
-
 import datetime
 import functools
-from typing import Any, TypeVar
+from typing import Any
 
 from pawl.core.model.release_notes import ReleaseNote
 from pawl.core.release_data.corrections import Corrections
@@ -27,13 +25,12 @@ from pawl.core.release_data.rows import (
 )
 from pawl.core.release_data.table import KEYS, table
 
-T = TypeVar("T")
 MAX_AGE_DAYS = 60
 """Age at which release data is outdated. Kubernetes publishes patches monthly, so older data has
 missed about two patch releases."""
 
 
-def _lazy_table(name: str, kind: type[T]) -> functools.cached_property[tuple[T, ...]]:
+def _lazy_table[T](name: str, kind: type[T]) -> functools.cached_property[tuple[T, ...]]:
     """Return a cached property that decodes a release data table on first access and applies the
     user's corrections to it."""
 
@@ -141,7 +138,7 @@ class ReleaseData:
             else None
         )
 
-    def corrected_table(self, name: str, kind: type[T]) -> tuple[T, ...]:
+    def corrected_table[T](self, name: str, kind: type[T]) -> tuple[T, ...]:
         """Return a release data table after applying the user's corrections, which drop, replace or
         add rows."""
         _, key_of = KEYS[name]

@@ -1,10 +1,8 @@
 """Read the release data tables, and define the key that identifies each row."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from pawl.core.model.json_input import decode_json
 from pawl.core.release_data.rows import (
@@ -17,7 +15,6 @@ from pawl.core.release_data.rows import (
     VersionRequirement,
 )
 
-T = TypeVar("T")
 DATA = Path(__file__).with_name("data")
 """The directory of the tables. `importlib.resources` would slow down the start of `pawl lint`."""
 
@@ -43,7 +40,7 @@ def data_version() -> int:
     return int(decode_json(table_json("manifest"))["version"])
 
 
-def table(name: str, kind: type[T]) -> tuple[T, ...]:
+def table[T](name: str, kind: type[T]) -> tuple[T, ...]:
     """Decode one table of the release data."""
     data = table_json(name)
     rows: tuple[T, ...] = decode_json(data, tuple[kind, ...])  # type: ignore[valid-type]

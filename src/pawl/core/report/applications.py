@@ -4,8 +4,6 @@ The journal records when a workload had no Ready pod or a Service had no ready e
 adds the periods in which requests to the Kubernetes API or to a probed service failed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import reduce
 from itertools import pairwise

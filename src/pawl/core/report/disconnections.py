@@ -6,8 +6,6 @@ Raft term, which rules out a loss of quorum, and other clients kept writing. A s
 nothing, because it keeps its term and its local clients even if its own host is cut off.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace

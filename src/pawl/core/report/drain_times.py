@@ -1,7 +1,5 @@
 """The duration and concurrency of each node drain."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pawl.core.model.durations import format_duration

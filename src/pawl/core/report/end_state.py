@@ -3,8 +3,6 @@
 The description of each indicator is a sentence of the verdict.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from textwrap import shorten
 

@@ -1,7 +1,5 @@
 """List what the operator still has to do after a run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from pawl.core.model.actions import SetEtcdTag, UpdateInventory

@@ -1,7 +1,5 @@
 """Render a report as a self-contained HTML page without scripts or external resources."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

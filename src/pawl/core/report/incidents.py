@@ -1,7 +1,5 @@
 """Derive the incidents of a run from its journal: everything that did not go as planned."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence

@@ -5,8 +5,6 @@ limits are added to the latency before the run, so that a busy cluster is not bl
 An indicator without data has `ok=None` and the value "not measured".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """Compare the versions and health of a cluster's components before and after a run."""
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.model.facts.cluster import ClusterState

@@ -1,7 +1,5 @@
 """Render a report as Markdown, for use in a ticket, a pull request or a terminal."""
 
-from __future__ import annotations
-
 import re
 
 from pawl.core.model.plural import counted

@@ -5,13 +5,11 @@ memory. A value without data is None ("not measured"), never 0. Intervals withou
 are listed in `holes`, and no conclusions are drawn about them. This module performs no I/O.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from array import array
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -145,9 +143,6 @@ class ProbeResults(msgspec.Struct, frozen=True, kw_only=True):
     """For each probe that had a problem of its own, such as an expired credential, the reason."""
 
 
-R = TypeVar("R", bound=Record)
-
-
 class _ProberRecords:
     """The records of one prober process.
 
@@ -163,7 +158,7 @@ class _ProberRecords:
         self.lost = 0
         self.by_type: dict[type, list[Any]] = {}
 
-    def only(self, kind: type[R]) -> list[R]:
+    def only[R: Record](self, kind: type[R]) -> list[R]:
         return self.by_type.get(kind, [])
 
 
@@ -274,11 +269,11 @@ class _RecordAggregator:
         if max(self.baseline.start, prober.warm_up_end) <= w.acked_at < self.baseline.end:
             self.writes_before.add(w)
 
-    def all(self, kind: type[R]) -> list[R]:
+    def all[R: Record](self, kind: type[R]) -> list[R]:
         """Return the records of one type from all prober processes."""
         return [record for prober in self.probers for record in prober.only(kind)]
 
-    def within(self, kind: type[R]) -> list[R]:
+    def within[R: Record](self, kind: type[R]) -> list[R]:
         """Return the records of one type that fall within the measured interval."""
         return [record for record in self.all(kind) if self.start <= record.at <= self.end]
 

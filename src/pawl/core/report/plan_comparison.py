@@ -4,8 +4,6 @@ Only plans with the same target are compared. Differences are expressed as step 
 codes, because object names differ in every cluster.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

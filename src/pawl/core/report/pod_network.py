@@ -1,7 +1,5 @@
 """Describe the parts of the pod network check that did not run."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 

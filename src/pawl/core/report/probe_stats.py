@@ -3,8 +3,6 @@
 Requests are aggregated as they are read, because twelve hours produce three million of them.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections import Counter

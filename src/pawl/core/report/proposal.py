@@ -1,7 +1,5 @@
 """Render a pull request comment that previews the upgrade that a merge would trigger."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

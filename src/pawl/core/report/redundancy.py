@@ -1,7 +1,5 @@
 """Compute how long a run left etcd or the API servers with one instance fewer than usual."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """Describe the result of a rehearsal for the terminal, the web UI, pull requests and reports."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pawl.core.model.dates import iso_date

@@ -5,8 +5,6 @@ A value that was not measured is None and is mentioned in the verdict, so that a
 can never make a report look better.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Literal

@@ -1,7 +1,5 @@
 """Render a plan as a Markdown runbook for a change ticket, or a refusal as a list of tasks."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import groupby

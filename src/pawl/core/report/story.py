@@ -1,8 +1,6 @@
 """Relate an upgrade to its rollback: what broke, for how long in total, whether the rollback has
 helped, and what to do next. The reports of all these runs show the same story."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 

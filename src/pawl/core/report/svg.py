@@ -4,8 +4,6 @@ Steps, versions, probes and etcd share one time axis. Colors are set through CSS
 that the page's light and dark themes apply.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import NamedTuple

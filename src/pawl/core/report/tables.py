@@ -1,12 +1,10 @@
 """Build the tables and notes of a report, which the Markdown and HTML renderers share."""
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from statistics import median
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plural import abbreviate, counted
@@ -17,7 +15,6 @@ from pawl.core.report.report import Report, StepRow
 from pawl.core.report.temporary_changes import TemporaryChangeRow
 from pawl.core.report.verdict import format_observed
 
-T = TypeVar("T")
 Row = tuple[str, ...]
 MAX_ROWS, MAX_SIMILAR_ROWS = 100, 20
 """A table with more than `MAX_ROWS` rows shows one summary row in place of more than
@@ -67,7 +64,7 @@ def _state(step: StepRow, report: Report) -> str:
     return step.state
 
 
-def group_similar(items: Sequence[T], key: Callable[[T], Hashable]) -> list[list[T]]:
+def group_similar[T](items: Sequence[T], key: Callable[[T], Hashable]) -> list[list[T]]:
     """Return the items for each row of a table, in their order. Items with the same key are
     similar, and their summary row takes the position of the first."""
     groups: dict[Hashable, list[tuple[int, T]]] = {}

@@ -1,8 +1,6 @@
 """Derive a run's temporary changes, such as cordons, and whether they were reverted, from the
 operations recorded in its journal."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """Build the version history of each component on each host, for the report's timeline."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 import msgspec

@@ -1,7 +1,5 @@
 """The title and the verdict of a report: what the run did, and whether users noticed it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from textwrap import shorten
 from typing import Literal

@@ -1,7 +1,5 @@
 """Lists the checks that cannot run because pawl lacks access to hosts, etcd or API servers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from pawl.core.model.facts.cluster import ClusterState, Host

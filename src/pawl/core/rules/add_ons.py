@@ -1,7 +1,5 @@
 """Selects the add-ons in pawl.yaml that a plan upgrades, and schedules their versions."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 

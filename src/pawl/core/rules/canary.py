@@ -6,8 +6,6 @@ old. The canary can write fields and storage versions that the old release does 
 Kubernetes does not support downgrades. A rollback to the old binary is therefore only best effort.
 """
 
-from __future__ import annotations
-
 from pawl.core.model.actions.controllers import CORE_CONTROLLERS
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Minor

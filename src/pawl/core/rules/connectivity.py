@@ -1,7 +1,5 @@
 """Recognize connection problems, which would otherwise look like many failures in the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.model.facts.cluster import ClusterState

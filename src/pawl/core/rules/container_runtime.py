@@ -1,7 +1,5 @@
 """Selects the nodes whose containerd a plan changes."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.model.facts.cluster import ClusterState, Node

@@ -1,7 +1,5 @@
 """Decide whether kubeadm can upgrade the cluster's CoreDNS."""
 
-from __future__ import annotations
-
 from pawl.core.model.facts.add_ons import release_of
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Minor, Version

@@ -4,8 +4,6 @@
 it (kubeadm, `phases/upgrade/staticpods.go`). pawl follows the same rule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

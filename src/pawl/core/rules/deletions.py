@@ -1,7 +1,5 @@
 """The rules for deleting a group's machines that both the preflight checks and the gate apply."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@
 fails because something that it needs has failed is a consequence, and gets no advice of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 

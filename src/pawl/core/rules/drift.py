@@ -5,8 +5,6 @@ component runs a version that is neither the plan's source nor its target, the s
 longer be safe, so the run halts and a new plan is required.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ flags and downgrades.
 The rules themselves are release data (`pawl.core.release_data.etcd_rules`).
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Mapping
 

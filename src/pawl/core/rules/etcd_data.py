@@ -1,7 +1,5 @@
 """Decides whether an older etcd binary can start on a member's data."""
 
-from __future__ import annotations
-
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.version import Minor, minor_of
 from pawl.core.rules import health

@@ -6,8 +6,6 @@ phases/upgrade/staticpods.go). A joining node would also get the older release. 
 records a newer release as the tag, and removes that record once kubeadm's default has caught up.
 """
 
-from __future__ import annotations
-
 from pawl.core.model.actions import SetEtcdTag
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.images import REVISION

@@ -5,8 +5,6 @@ Its version must also be within the skew policy of the target, because it can re
 The checks and the planner then see a cluster state without that worker.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from msgspec import Struct

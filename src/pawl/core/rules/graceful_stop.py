@@ -7,8 +7,6 @@ long. The kubelet kills a static pod `terminationGracePeriodSeconds` after SIGTE
 period must cover the whole shutdown.
 """
 
-from __future__ import annotations
-
 from math import ceil
 
 from msgspec.structs import replace

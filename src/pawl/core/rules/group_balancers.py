@@ -1,7 +1,5 @@
 """Which of a group's load balancers a replacement waits for, and for how long."""
 
-from __future__ import annotations
-
 from pawl.core.model.facts.groups import Group, GroupBalancer
 from pawl.core.model.settings.balancing import DEFAULT_TIMING
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig

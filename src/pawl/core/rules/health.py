@@ -9,8 +9,6 @@
 A failed request is only "unknown", because the fault can be in the workstation's connection.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal
 

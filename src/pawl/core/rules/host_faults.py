@@ -1,7 +1,5 @@
 """Finds the conditions under which no version of a component can work on a host."""
 
-from __future__ import annotations
-
 import posixpath
 import shlex
 from collections.abc import Iterator

@@ -9,8 +9,6 @@ unfinished replacement. Staged binaries are not enough, because `pawl run --prep
 long before a run. Without evidence, the outage counts as a failure and the plan is refused.
 """
 
-from __future__ import annotations
-
 from pawl.core.model.facts import machines, markers
 from pawl.core.model.facts.cluster import (
     ApiServer,

@@ -12,8 +12,6 @@ before it starts the step. Both use a projected state, so a violation is found b
 The planner also checks that an approval precedes each irreversible step (`committed_minors`).
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.model.actions import EmulateApiServer

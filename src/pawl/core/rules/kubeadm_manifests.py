@@ -7,8 +7,6 @@ tests/conformance/core/adapters/kubeadm/test_kubeadm_manual_flags.py compares th
 real kubeadm.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -1,8 +1,6 @@
 """Determine which of kubeadm's one-time migrations an upgrade needs. Only one kubeadm release
 performs each migration, so a plan could otherwise miss it."""
 
-from __future__ import annotations
-
 from pawl.core.model.facts.cluster import Node, Taint
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import KUBEADM_MASTER_TAINT_REMOVED

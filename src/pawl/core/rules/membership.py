@@ -4,8 +4,6 @@ Unlike a restart (`pawl.core.rules.quorum`), a removal changes the size of the q
 that remain must therefore have a healthy quorum of their own.
 """
 
-from __future__ import annotations
-
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.endpoints import host_and_port
 from pawl.core.model.facts import etcd_flags

@@ -1,7 +1,5 @@
 """Combines the health of single components into statements about the whole control plane."""
 
-from __future__ import annotations
-
 from pawl.core.model.facts import machines, stacked
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.rules import health, quorum, skew

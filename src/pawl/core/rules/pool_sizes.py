@@ -1,7 +1,5 @@
 """The number of machines in each pool, before and after a run."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from pawl.core.model.actions.groups import GroupAction

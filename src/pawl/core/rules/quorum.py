@@ -14,8 +14,6 @@ A cluster of one or two members loses quorum whenever a member restarts. The pla
 downtime, and the other member of a pair must be healthy before each restart.
 """
 
-from __future__ import annotations
-
 from pawl.core.model.facts.cluster import ClusterState, EtcdMember
 from pawl.core.rules import health
 

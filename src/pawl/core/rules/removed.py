@@ -6,8 +6,6 @@ release data in `pawl.core.release_data`. A removed configuration field is not f
 and kube-proxy log it and continue ("Using lenient decoding as strict decoding failed").
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ Like `kubeadm upgrade`, pawl renews in every upgrade. The exception is a node wh
 last more than another year, because a renewal could shorten them.
 """
 
-from __future__ import annotations
-
 from pawl.core.model.facts import certificates
 from pawl.core.model.facts.cluster import Certificate, ClusterState, Host
 from pawl.core.model.plan import Target

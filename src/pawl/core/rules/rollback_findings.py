@@ -1,7 +1,5 @@
 """The findings about objects that both the rollback readiness checks and a rehearsal report."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

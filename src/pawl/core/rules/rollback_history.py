@@ -6,8 +6,6 @@ which discards the data of all runs up to that fencing epoch. Workers are less t
 rollback reverts them before the control plane's kubelets, so they are ignored.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

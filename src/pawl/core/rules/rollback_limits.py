@@ -4,8 +4,6 @@ They can return by one minor version, and not below their minimum compatibility 
 determines the storage versions (KEP-4330).
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.model.facts import flags, machines

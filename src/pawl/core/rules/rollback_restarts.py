@@ -1,7 +1,5 @@
 """Determines which workloads an older controller manager restarts when it takes over."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from pawl.core.model.actions.action import Action

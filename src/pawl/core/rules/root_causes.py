@@ -5,8 +5,6 @@ is unreachable, unreadable and not Ready. The operator has one thing to fix and 
 Apply this after waivers, so that a waived cause never hides a blocker.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable, Sequence
 

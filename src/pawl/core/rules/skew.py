@@ -20,8 +20,6 @@ operator accepts that risk with a waiver (finding G008).
 The policy ignores patch releases.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from pawl.core.model.actions.controllers import CONTROLLERS, CORE_CONTROLLERS

@@ -3,8 +3,6 @@
 The verdict compares hosts, versions and times. It never interprets the text of an error.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Determines the component versions that planning is based on."""
 
-from __future__ import annotations
-
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller, EtcdMember, Node
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.model.version import Version

@@ -9,8 +9,6 @@ successor can land in a zone without an old machine. pawl therefore deletes a ma
 zone. The next launch must fill that gap, and the fullest zone keeps an old machine for the end.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Predicts when a run will start and finish, given its maintenance windows and freezes."""
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.model.plan import Plan

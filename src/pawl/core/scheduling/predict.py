@@ -8,8 +8,6 @@ A step's duration comes from the first available source (`Step.estimate_source`)
     default   the `SECONDS` of the step's kind, measured on a test cluster
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from bisect import insort

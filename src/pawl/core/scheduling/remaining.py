@@ -6,8 +6,6 @@ On a busy host every step may take twice as long, which the first steps reveal. 
 waits keep their planned duration.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from pawl.core.model import replay

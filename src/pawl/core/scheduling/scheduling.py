@@ -7,8 +7,6 @@ fits. A slow run therefore stops between two steps, where versions satisfy the s
 Windows and freezes do not apply to rollbacks, half-done steps, or runs started with `--now`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from itertools import takewhile
 

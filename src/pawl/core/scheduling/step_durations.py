@@ -7,8 +7,6 @@ The pace is a ratio, so the estimate still follows the cluster's size and its po
 A kind of step that no run has measured gets the pace of the other kinds, and a wide range.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence

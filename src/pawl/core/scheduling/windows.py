@@ -5,8 +5,6 @@ hour shorter or longer when daylight saving time changes. A skipped time is inte
 offset from before the change, and a repeated time as its first occurrence.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left, bisect_right
 from calendar import isleap, weekday
@@ -16,6 +14,7 @@ from functools import lru_cache
 from zoneinfo import ZoneInfo
 
 import msgspec
+lazy from dateutil.rrule import rrulestr
 
 from pawl.core.model.dates import is_iso_date
 from pawl.core.model.settings.schedule import FIRST_DAY, Freeze, Schedule, Window
@@ -145,7 +144,7 @@ def time_zone_error(zone: str) -> str | None:
     """Return an error message if the time zone name is invalid, otherwise None."""
     try:
         zone_of(zone)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         return f"zone: `{zone}` is not a time zone; use a name such as Europe/Berlin or UTC"
     return None
 
@@ -169,8 +168,6 @@ def format_local_time(at: float, zone: str) -> str:
 def _occurrences(window: Window, since: float, until: float) -> Iterator[Opening]:
     """Yield the occurrences of a recurring maintenance window that end after `since` and start
     before `until`."""
-    from dateutil.rrule import rrulestr
-
     rule, first = _recurrence(window)
     lasts = timedelta(seconds=window.duration)
     past = datetime.fromtimestamp(since, UTC).replace(tzinfo=None) - lasts - timedelta(days=2)
@@ -218,8 +215,6 @@ def _matches_any_date(window: Window) -> bool:
     dateutil tries every day up to the year 9999 before it gives up, which takes 20 s from the
     present. The search therefore starts in a year shortly before 9999 that has the same calendar.
     """
-    from dateutil.rrule import rrulestr
-
     rule, first = _recurrence(window)
     same_calendar = next(
         y

@@ -5,8 +5,6 @@ Each executor observes, acts and verifies, and can be run again after a crash at
 Importing a module registers its executors. This package is the engine's `StepExecutor`.
 """
 
-from __future__ import annotations
-
 from pawl.core.steps import (
     add_ons,  # noqa: F401
     api_server,  # noqa: F401

@@ -1,7 +1,5 @@
 """Upgrade add-ons with kubeadm or a configured command, and wait for their rollouts."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 

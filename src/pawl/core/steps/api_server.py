@@ -10,8 +10,6 @@ emulation ensures. If a server fails to start during finalization, the rollback 
 on the new binary.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """The application health check of soaks, points of no return, drains and the final verification."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf
 from typing import NoReturn

@@ -1,7 +1,5 @@
 """Save, verify, refresh and prune etcd snapshots."""
 
-from __future__ import annotations
-
 import platform
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Compare the files on a host with the checksums that the plan approves."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from pawl.core.engine.concurrent import gather

@@ -1,7 +1,5 @@
 """Renew a control plane node's certificates with the kubeadm that is installed on it."""
 
-from __future__ import annotations
-
 from pawl.core.engine import gate
 from pawl.core.engine.context import Context
 from pawl.core.model.actions import RenewCertificates

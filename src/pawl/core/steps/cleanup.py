@@ -1,7 +1,5 @@
 """Remove the staged files that no rollback needs, at the end of a run."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection
 from contextlib import suppress
@@ -35,7 +33,7 @@ async def remove_unneeded(ctx: Context) -> str:
                 try:
                     async with ctx.effect("remove-staged", f"{host}/{name} {version}") as epoch:
                         await ctx.ports.hosts.remove_staged(host, name, version, epoch)
-                except (StepFailed, Unreachable):
+                except StepFailed, Unreachable:
                     failed.add(host)
 
     await gather(clean, sorted(components))

@@ -18,8 +18,6 @@ the new version does not become healthy, `Upgrade.rollback` restores the old one
 and fails the step.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
@@ -473,7 +471,7 @@ async def start(ctx: Context, host: str, component: str) -> None:
         try:
             begin = partial(ctx.ports.runtime.start, host, component, epoch)
             await startup_failure.unless_crashing(ctx, host, component, begin)
-        except (Temporary, WaitTimeout):
+        except Temporary, WaitTimeout:
             raise
         except StepFailed as error:
             # If a static pod does not start at all, the reason is in the log of the kubelet.

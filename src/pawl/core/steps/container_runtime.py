@@ -5,8 +5,6 @@ containerd. No container therefore runs under the shim of another version. The c
 kubelet again. The kubelet starts only after the CRI plugin of the new containerd has loaded.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """The conditions for taking an etcd member or an API server out of service."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from functools import partial
 

@@ -10,8 +10,6 @@ rolled back, so that no component is newer than the local API server. An etcd me
 minor version if it has already raised the cluster version.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial

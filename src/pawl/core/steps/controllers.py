@@ -8,8 +8,6 @@ the Lease once the process has exited, and waits for a new leader.
 A leader that depends on its local API server is also stopped while that server restarts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

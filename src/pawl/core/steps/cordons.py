@@ -1,7 +1,5 @@
 """Cordon, drain and uncordon nodes, and protect nodes in progress from the Cluster Autoscaler."""
 
-from __future__ import annotations
-
 from pawl.core.drain.execution.drain import drain
 from pawl.core.drain.execution.drain_messages import DrainTimeout
 from pawl.core.drain.execution.node_markers import leave_load_balancers, observe_node
@@ -63,9 +61,9 @@ async def cordon_and_drain(
         ctx.pause(str(stalled), by="pawl")
         await uncordon(ctx, name)
         raise Interrupted(str(stalled)) from stalled
-    except (Temporary, Unreachable):
+    except Temporary, Unreachable:
         raise  # The retry continues the drain.
-    except (StepFailed, Interrupted):
+    except StepFailed, Interrupted:
         await uncordon(ctx, name)
         raise
 

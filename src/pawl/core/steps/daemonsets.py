@@ -7,8 +7,6 @@ The response to a pod that is not Ready depends on the DaemonSet's state on the 
 - Ready on none: pawl only reports it, because the DaemonSet was already broken.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.drain.execution.move_checks import unread_workloads

@@ -4,8 +4,6 @@ The plan assumes that an upgraded or new node equals its predecessor. These chec
 nodes.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator
 

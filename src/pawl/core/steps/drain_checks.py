@@ -7,8 +7,6 @@ them. To add a check, write one such function, and add it to `CHECKS`.
 Each eviction also passes the gate (`pawl.core.drain.execution.move_checks`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from math import inf

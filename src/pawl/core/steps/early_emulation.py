@@ -1,7 +1,5 @@
 """Check that the nodes work with API servers that emulate an older version."""
 
-from __future__ import annotations
-
 from pawl.core.engine.context import Context
 from pawl.core.model.actions import CheckNodeHealth
 from pawl.core.model.actions.action import is_unread

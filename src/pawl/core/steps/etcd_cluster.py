@@ -1,8 +1,6 @@
 """Upgrade steps that apply to the whole etcd cluster: transferring leadership, waiting for the
 cluster version to change, and downgrading."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from pawl.core.engine.context import Condition, Context

@@ -4,8 +4,6 @@ The limits are based on measurements with etcd 3.4 to 3.6: quorum must have held
 new leader may lag by 100 entries, and a leadership transfer has failed if it takes over 5 seconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 from functools import partial

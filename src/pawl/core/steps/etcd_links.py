@@ -5,8 +5,6 @@ Measuring a link takes seconds, so it is not part of the cluster state or of the
 check.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from itertools import combinations
 

@@ -5,8 +5,6 @@ and leadership. A member that is already stopped is completed first, because no 
 stop while it is down.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Check that the remaining drains can evict their pods, before a run commits to them."""
 
-from __future__ import annotations
-
 from pawl.core.drain.execution.dry_runs import with_eviction_denials
 from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
 from pawl.core.engine.context import Context

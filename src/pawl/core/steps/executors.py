@@ -1,19 +1,16 @@
 """The registry that maps each type of upgrade step to the function that executes it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from pawl.core.engine.context import Context
 from pawl.core.model.actions.action import Action
 
-A = TypeVar("A", bound=Action)
-Executor = Callable[[A, Context], Awaitable[str]]
+type Executor[A: Action] = Callable[[A, Context], Awaitable[str]]
 EXECUTORS: dict[type[Action], Executor[Any]] = {}
 
 
-def performs(kind: type[A]) -> Callable[[Executor[A]], Executor[A]]:
+def performs[A: Action](kind: type[A]) -> Callable[[Executor[A]], Executor[A]]:
     """Register the decorated function as the one that executes upgrade steps with the given type of
     action."""
 

@@ -1,7 +1,5 @@
 """Confirm that the components run the versions that a soak or an approval expects."""
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.decision import gate_condition

@@ -1,7 +1,5 @@
 """Check the cluster one last time before an approved finalization, which cannot be undone."""
 
-from __future__ import annotations
-
 from pawl.core.engine.context import Context
 from pawl.core.model.actions import (
     Finalization,

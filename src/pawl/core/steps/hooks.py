@@ -5,8 +5,6 @@ A hook that has succeeded is recorded in the journal and is not repeated within 
 again until this run has cordoned the node.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Collection
 from functools import partial

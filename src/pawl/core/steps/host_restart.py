@@ -8,8 +8,6 @@ pawl journals the host's boot ID before it requests a reboot, and a different bo
 reboot. A resumed run therefore waits for a reboot that is in progress and never repeats it.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 
@@ -51,7 +49,7 @@ async def restart_host(ctx: Context, action: NodeAction) -> None:
     components = action.maintenance.components
     try:
         await _restart(ctx, action, change)
-    except (Temporary, Interrupted):
+    except Temporary, Interrupted:
         # Another drain can take a long time, so the stopped components return to service first.
         if ctx.milestone(DRAINED) == OUTDATED and ctx.has_reached(RESTARTING):
             await _start_components(ctx, action)

@@ -1,7 +1,5 @@
 """Record the new versions in kubeadm-config, the package sources and the Kubespray inventory."""
 
-from __future__ import annotations
-
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Context
 from pawl.core.formats import package_sources

@@ -1,7 +1,5 @@
 """Pre-pull the container images that kubeadm requires, and update kubeadm's configuration."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial

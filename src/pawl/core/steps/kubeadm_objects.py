@@ -1,7 +1,5 @@
 """Check the changes to kubeadm's objects against the plan, before and after they are made."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.engine.context import Context

@@ -4,8 +4,6 @@ Hours can pass between the preflight checks, the drain and the disruptive action
 someone can uncordon the node or create a local volume on it.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.drain.execution.move_checks import is_deletion_waived, unread_workloads

@@ -12,8 +12,6 @@ A drained node with maintenance stays cordoned if its step fails or is paused. T
 needs no second drain, and no pod returns before the `before_uncordon` hooks have succeeded.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from pawl.core.drain.execution.node_markers import NODES, observe_node, observe_nodes

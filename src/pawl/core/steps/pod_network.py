@@ -4,8 +4,6 @@ A broken network plugin can leave every pod Ready, because the kubelet probes on
 Only a path that worked at the preflight can pause the run. A rollback tests only at its end.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

@@ -1,8 +1,6 @@
 """Repeat the checks of a plan against the live cluster, before its first change and before a
 rollback returns to the old API server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pawl.core.decision import dead_workers
@@ -170,6 +168,6 @@ async def _forecast(ctx: Context, state: ClusterState) -> DrainForecast | None:
     workloads cannot be read."""
     try:
         facts = await ctx.workloads()
-    except (Unreachable, Temporary):
+    except Unreachable, Temporary:
         return None
     return await tested_forecast(ctx, facts, state)

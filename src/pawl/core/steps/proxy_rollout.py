@@ -4,8 +4,6 @@ The DaemonSet's maxUnavailable stays unchanged, because it ignores pools and zon
 a killed process. The controller keeps replacing one pod at a time, which counts against each limit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Wait for a host to become reachable."""
 
-from __future__ import annotations
-
 from pawl.core.engine.context import HOSTS_ONLY, Context, WaitTimeout
 from pawl.core.model.actions.maintenance import BOOT_ID
 from pawl.core.model.facts.cluster import ClusterState, Host

@@ -14,8 +14,6 @@ cannot store such a marker, so pawl uses the journal to find the API servers tha
 An API server that an operator drained stays drained.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

@@ -4,8 +4,6 @@ The host checks the fencing epoch, and the run acquires the Lease as soon as the
 If the other version fails too, the step restores the previous selection and fails.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 from itertools import takewhile

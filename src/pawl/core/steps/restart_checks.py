@@ -1,7 +1,5 @@
 """The condition for starting a controller manager that restarts workloads."""
 
-from __future__ import annotations
-
 from pawl.core.engine.context import Context
 from pawl.core.model.actions.action import Action
 from pawl.core.model.conditions import HOLDS, Verdict, Violated
@@ -16,7 +14,7 @@ async def new_pods_are_admitted(action: Action, ctx: Context) -> Verdict:
         return HOLDS
     try:
         restarts = await ctx.ports.kube.forced_restarts()
-    except (StepFailed, Unreachable):
+    except StepFailed, Unreachable:
         if ctx.plan.is_repair:  # A repair must work without the API. Its plan has a warning.
             return HOLDS
         raise

@@ -4,8 +4,6 @@ Cloud controllers and MetalLB ignore cordons. pawl sets the label after the drai
 `externalTrafficPolicy: Local`, the node may have a Service's only endpoints until then.
 """
 
-from __future__ import annotations
-
 from pawl.core.drain.execution.drain_order import DrainOrder
 from pawl.core.drain.execution.node_markers import observe_nodes
 from pawl.core.drain.planning.forecast import has_load_balancers

@@ -1,7 +1,5 @@
 """Monitor the cluster for a fixed time after a change, and fail if its health regresses."""
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.engine.context import Context

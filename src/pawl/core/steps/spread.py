@@ -4,8 +4,6 @@ Each round moves one pod of some workloads, and only of those whose pods are all
 scheduler chooses the node. A workload that cannot be spread is reported, and never fails the run.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from functools import partial
 

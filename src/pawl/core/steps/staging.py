@@ -1,8 +1,6 @@
 """Upload new binaries to a host ahead of an upgrade, without replacing the running ones, and check
 that they accept the current flags."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

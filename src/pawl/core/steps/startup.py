@@ -1,7 +1,5 @@
 """Verify that the components on a host could start again, before any of them is stopped."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from pawl.core.engine.context import Context

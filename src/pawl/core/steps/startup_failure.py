@@ -1,7 +1,5 @@
 """Detect a component that does not start, and explain the failure with an excerpt of its log."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
@@ -52,7 +50,7 @@ async def explain(
     source = f"{ctx.state.installed(host, culprit).log_hint} on {host}"
     try:
         lines = relevant_lines(await ctx.ports.hosts.component_log(host, culprit))
-    except (StepFailed, Unreachable):
+    except StepFailed, Unreachable:
         lines = []
     action = f"fix the {culprit} error on {host}, then run `pawl run`."
     if not lines:

@@ -5,8 +5,6 @@ checks of both. The API server leaves the load balancer and etcd leadership is m
 stop, and the API server rejoins only after it and etcd are healthy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial

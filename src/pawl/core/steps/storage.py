@@ -1,7 +1,5 @@
 """Check that replicated storage has recovered before the next node is cordoned."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.drain.execution.node_markers import observe_nodes

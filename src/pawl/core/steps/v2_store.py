@@ -4,8 +4,6 @@ The plan has checked the store's snapshot (PAWL-E040). Newer requests are in the
 which only etcdutl can read.
 """
 
-from __future__ import annotations
-
 from pawl.core.engine.context import Context
 from pawl.core.model.errors import StepFailed
 from pawl.core.preflight.checks.etcd_store import drops_v2_store, v2_data_finding

@@ -1,7 +1,5 @@
 """The last step of a run, which verifies that the cluster has reached the plan's target."""
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.drain.execution import temporary_changes

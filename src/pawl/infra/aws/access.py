@@ -4,8 +4,6 @@ Auto Scaling and Elastic Load Balancing have no dry run. Each call here is autho
 statement of deploy/aws/iam/run.json as the calls that have no harmless form.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Protocol

@@ -1,7 +1,5 @@
 """AWS API client, and the mapping from AWS error codes to pawl exceptions."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Iterator
 from contextlib import contextmanager
 from typing import Any, Protocol

@@ -1,7 +1,5 @@
 """The target groups and Classic Load Balancers that an Auto Scaling group is attached to."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import anyio

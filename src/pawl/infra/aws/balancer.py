@@ -14,8 +14,6 @@ pawl does not log in to the machines of a group, so it neither records their dra
 counts their connections.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Protocol

@@ -3,8 +3,6 @@
 The fields are those of `ResourceChange` in the CloudFormation API Reference.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 

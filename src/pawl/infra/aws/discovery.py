@@ -4,8 +4,6 @@ Nodes are matched by `spec.providerID`. Another cluster in the same account can 
 private addresses, so those identify nodes only among the groups of a given Terraform state.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -3,8 +3,6 @@
 The driver stores nothing in AWS, because tools such as kOps delete unknown tags.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Awaitable, Callable, Mapping
 

@@ -3,8 +3,6 @@
 All Auto Scaling calls of an account and region share one rate limit, also with its autoscalers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Read an Auto Scaling group, its launch templates and the addresses of its instances."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Shut down an EC2 instance, before Terraform detaches its disk and network interface."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import anyio

@@ -1,8 +1,8 @@
 """Read all pages of an AWS response. A page can be short, or even empty, although more follow."""
 
-from __future__ import annotations
-
 from typing import Any
+
+lazy from botocore.paginate import Paginator
 
 
 def call_with_all_pages(client: Any, operation: str, arguments: dict[str, Any]) -> dict[str, Any]:
@@ -15,8 +15,6 @@ def call_with_all_pages(client: Any, operation: str, arguments: dict[str, Any]) 
 
 
 def _paginator(client: Any, operation: str) -> Any:
-    from botocore.paginate import Paginator
-
     if client.can_paginate(operation):
         return client.get_paginator(operation)
     # botocore defines no paginator for some operations, such as DescribeInstanceRefreshes.

@@ -1,7 +1,5 @@
 """Detect the settings of an Auto Scaling group that prevent or disturb replacing its instances."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from shlex import quote

@@ -1,7 +1,5 @@
 """Find the tool that manages an Auto Scaling group, and its settings, for `pawl init`."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

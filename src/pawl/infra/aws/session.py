@@ -4,11 +4,12 @@ Credentials and the region come from the standard AWS sources: environment varia
 the instance that pawl runs on. pawl never stores or logs them.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from typing import Any
+
+lazy from botocore.config import Config
+lazy from botocore.exceptions import ClientError, ConnectionError, HTTPClientError
 
 from pawl.core.model.dates import unix_time
 from pawl.core.model.errors import ConfigError, CredentialsFailed
@@ -54,8 +55,6 @@ class AwsSession:
         with self._lock:  # so that only one thread prompts for an MFA code
             self._credentials()
             if service not in self._clients:
-                from botocore.config import Config
-
                 self._clients[service] = self._session.client(
                     service,
                     endpoint_url=self._endpoint or None,
@@ -124,12 +123,10 @@ class AwsSession:
 
     def _resolve(self) -> Any:
         session = self._open()
-        from botocore.exceptions import ClientError, ConnectionError, HTTPClientError
-
         try:
             credentials = session.get_credentials()
             keys = credentials and credentials.get_frozen_credentials()
-        except (ConnectionError, HTTPClientError):
+        except ConnectionError, HTTPClientError:
             raise
         except ClientError as error:
             code = error.response.get("Error", {}).get("Code", "")

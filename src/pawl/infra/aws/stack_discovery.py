@@ -1,7 +1,5 @@
 """Find the stack parameter that selects a group's Kubernetes version, for `pawl init`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any

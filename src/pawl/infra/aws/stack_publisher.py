@@ -3,8 +3,6 @@
 The check before the approval and the update use the same function to create and check a change set.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager

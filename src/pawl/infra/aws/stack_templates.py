@@ -6,8 +6,6 @@ live ones are. Without `DesiredCapacity`, it keeps the live size (aws/aws-cdk#55
 pawl does not rely on it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

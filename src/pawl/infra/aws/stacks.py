@@ -1,7 +1,5 @@
 """Read a CloudFormation stack, and create, execute and delete its change sets."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import AsyncIterator, Mapping

@@ -3,8 +3,6 @@
 Both implement `Targets`, so the adapter in balancer.py works with either.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from socket import AF_INET
 from typing import Any, Literal, NamedTuple, Protocol

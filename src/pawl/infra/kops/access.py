@@ -4,8 +4,6 @@ kOps's preview only reads, and an update retries a denied call for ten minutes. 
 credentials, so pawl makes the calls itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
 from itertools import product

@@ -4,8 +4,6 @@ The command has no structured output. upup/pkg/fi/dryrun_target.go defines the t
 the names of the resources, because their fields can contain secrets.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Literal, NamedTuple
 

@@ -1,7 +1,5 @@
 """Run the `kops` command for one cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -92,7 +90,7 @@ class Kops:
         """Write the copy of the spec to `store`, and return the arguments that preview it."""
         for name, text in spec.store_files(version).items():
             (store / name).parent.mkdir(parents=True, exist_ok=True)
-            (store / name).write_text(text, encoding="utf-8")
+            (store / name).write_text(text)
         return [
             *("update", "cluster", f"--name={spec.name}", f"--state=file://{store.resolve()}"),
             f"--instance-group={','.join(sorted(groups))}",

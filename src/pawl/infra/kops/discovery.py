@@ -1,7 +1,5 @@
 """Find the settings of an Auto Scaling group that kOps manages, for `pawl init`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

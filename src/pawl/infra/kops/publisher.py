@@ -4,8 +4,6 @@ The cluster's spec always has the control plane's version. Workers get theirs fr
 so they can be rolled back first, and a stopped run cannot make kOps downgrade the control plane.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 Each message continues a sentence that begins with any group of the cluster.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 

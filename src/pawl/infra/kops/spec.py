@@ -1,7 +1,5 @@
 """The desired state of a kOps cluster: its Cluster, its InstanceGroups and its add-on objects."""
 
-from __future__ import annotations
-
 import copy
 import json
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ A change that belongs to no group must be unrelated to the upgrade, or it blocks
 (docs/reference/terraform.md, "Changes in a plan").
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 

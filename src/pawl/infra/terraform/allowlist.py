@@ -1,7 +1,5 @@
 """The Terraform changes that cannot disrupt a cluster. Everything else is denied by default."""
 
-from __future__ import annotations
-
 import re
 
 from pawl.infra.terraform import boot_files

@@ -4,8 +4,6 @@ Modules often build a file's URL as a string, so Terraform records no dependency
 `-target` skips it. pawl therefore searches the user data for the file's name.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 import zlib

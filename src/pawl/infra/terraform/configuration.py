@@ -6,8 +6,6 @@ and it omits local values, dynamic blocks and the arguments of actions (HashiCor
 Format", "Configuration Representation").
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any

@@ -4,8 +4,6 @@ For example, the AWS provider cannot read an instance whose launch template has 
 every later plan fails (compare terraform-provider-aws#20331).
 """
 
-from __future__ import annotations
-
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.infra.terraform import boot_files
 from pawl.infra.terraform.configuration import block_address

@@ -1,7 +1,5 @@
 """Derive the `groups` section of pawl.yaml from a Terraform plan, for `pawl init --terraform`."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence

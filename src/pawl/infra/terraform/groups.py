@@ -1,7 +1,5 @@
 """Derive the state of a machine group from Terraform plans."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Iterable, Iterator
 

@@ -3,8 +3,6 @@
 The parser is tree-sitter's HCL grammar, which gives the position of each value.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

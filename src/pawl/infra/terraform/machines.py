@@ -3,8 +3,6 @@
 A module needs no output for this. Resources are related through the IDs in their attributes.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -4,8 +4,6 @@ HashiCorp documents the format as "JSON Output Format", version 1.x, and OpenTof
 format. Unknown fields are ignored. A value of the wrong type is reported as an error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 

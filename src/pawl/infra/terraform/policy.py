@@ -6,8 +6,6 @@ change needs an entry in the setting `terraform.acknowledged`. An entry contains
 a digest of the change, so a forgotten entry does not approve a different change later.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Sequence
 from ipaddress import ip_address

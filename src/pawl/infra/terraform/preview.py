@@ -1,7 +1,5 @@
 """Evaluate the Terraform plans of a rollout before the approval."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

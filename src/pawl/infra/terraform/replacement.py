@@ -3,8 +3,6 @@
 Terraform's `prevent_destroy` is not enough, because it is removed together with its block.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from pawl.infra.terraform import allowlist, boot_files

@@ -4,8 +4,6 @@ The source is each provider's documentation. A type that is missing here is neve
 acknowledgment.
 """
 
-from __future__ import annotations
-
 LINKS: dict[str, tuple[str, ...]] = {
     "aws_volume_attachment": ("instance_id", "volume_id"),
     "aws_network_interface_attachment": ("instance_id", "network_interface_id"),

@@ -1,7 +1,5 @@
 """Parse the output of `terraform state pull`, which is much faster than a plan."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Read the format of a version variable, and edit the text of Terraform's variables files."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

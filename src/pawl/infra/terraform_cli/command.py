@@ -1,7 +1,5 @@
 """Run the user's `terraform` or `tofu` binary without a shell and with a minimal environment."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json
@@ -119,7 +117,7 @@ class Terraform:
         """Return the directories of the root module and of every module that it calls."""
         root = self.directory.resolve()
         try:
-            found = json.loads((self._data_directory / "modules/modules.json").read_text("utf-8"))
+            found = json.loads((self._data_directory / "modules/modules.json").read_text())
         except FileNotFoundError:
             return [root]
         return sorted({root, *((root / m["Dir"]).resolve() for m in found["Modules"])})
@@ -133,7 +131,7 @@ class Terraform:
         """Return the name of the selected workspace."""
         selected = "default"
         with contextlib.suppress(OSError):
-            selected = (self._data_directory / "environment").read_text("utf-8").strip()
+            selected = (self._data_directory / "environment").read_text().strip()
         return self.environment.get("TF_WORKSPACE") or selected
 
     async def has_other_workspaces(self) -> bool:
@@ -237,7 +235,7 @@ class Terraform:
         """Return whether a running apply has destroyed a resource or created its replacement."""
         if self.applies.finished_at() is not None:
             return False
-        output = self.applies.log.read_text(encoding="utf-8", errors="replace")
+        output = self.applies.log.read_text(errors="replace")
         return any(
             f"\n{address}: {verb} complete" in output for verb in ("Destruction", "Creation")
         )

@@ -4,8 +4,6 @@ After a template change, a plain apply would replace all machines at once. The d
 machine and its attachments, checks that plan against the policy, and applies exactly that plan.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Store the results of Terraform plans, so that the next pawl process need not repeat them."""
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ A targeted apply also changes everything that its targets depend on, which can i
 machines. pawl therefore saves the plan, checks it, and applies exactly that plan.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from pathlib import Path
 

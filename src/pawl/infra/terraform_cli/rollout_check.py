@@ -4,8 +4,6 @@ pawl creates each targeted plan that the run will apply. Such a plan still conta
 earlier steps, which the checks ignore. Untargeted plans show the changes that no step applies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """A root module that machine groups share: its variables files and its read-only plans."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """Check the groups' templates before the approval, and report Terraform's changes after a run."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

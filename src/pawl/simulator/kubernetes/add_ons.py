@@ -1,7 +1,5 @@
 """The simulated interface through which one pawl process reads and upgrades cluster add-ons."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The simulated Kubernetes API client of one pawl process."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
 import anyio

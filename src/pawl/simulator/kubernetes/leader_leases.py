@@ -4,16 +4,11 @@ As with client-go, a process that exits does not release its Lease. There is no 
 seconds, unless another process releases the Lease.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from pawl.core.model.facts.lease_identity import host_of
 from pawl.simulator.process import SimPort
-
-if TYPE_CHECKING:
-    from pawl.simulator.world import World
+lazy from pawl.simulator.world import World
 
 LEASE_SECONDS = 15.0
 

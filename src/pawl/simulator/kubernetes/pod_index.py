@@ -1,15 +1,10 @@
 """An index of the simulated pods by owner, node and readiness."""
 
-from __future__ import annotations
-
 import heapq
 from collections import defaultdict
-from typing import TYPE_CHECKING
 
 from pawl.simulator.tracking import LogReader, Table
-
-if TYPE_CHECKING:
-    from pawl.simulator.kubernetes.pods import SimPod
+lazy from pawl.simulator.kubernetes.pods import SimPod
 
 Owner = tuple[str, str]
 """The namespace and the "Kind/name" of a pod's controller."""

@@ -1,7 +1,5 @@
 """The simulated pod network check."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 

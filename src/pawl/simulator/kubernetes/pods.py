@@ -1,13 +1,10 @@
 """Simulated nodes and pods: scheduling, eviction with PDBs, and kubelet status reports."""
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from pawl.core.model.conditions import Verdict
 from pawl.core.model.facts import markers
@@ -20,10 +17,8 @@ from pawl.core.ports.kube import EvictionResult, ReplicaStatus
 from pawl.simulator.kubernetes.pod_index import Owner, PodIndex
 from pawl.simulator.tracking import Table, Tracked
 from pawl.simulator.virtual import count_from
-
-if TYPE_CHECKING:
-    from pawl.simulator.machine import SimHost
-    from pawl.simulator.world import World
+lazy from pawl.simulator.machine import SimHost
+lazy from pawl.simulator.world import World
 
 NODE_GRACE_SECONDS = 40.0
 """The node monitor grace period, after which a node without status reports becomes NotReady."""

@@ -1,7 +1,5 @@
 """A simulated add-on, with a rolling update that replaces one pod at a time."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from math import ceil, inf
 

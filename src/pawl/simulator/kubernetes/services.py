@@ -1,9 +1,7 @@
 """Simulated Services and APIServices, and the other objects of the application health check."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+lazy from collections.abc import Collection
 
 from pawl.core.model.facts.workloads import ApiService
 from pawl.core.model.kube import external_traffic
@@ -16,11 +14,7 @@ from pawl.core.ports.watch import (
     WatchedService,
     WatchKind,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from pawl.simulator.world import World
+lazy from pawl.simulator.world import World
 
 
 @dataclass

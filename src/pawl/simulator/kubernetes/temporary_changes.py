@@ -1,8 +1,6 @@
 """The simulated interface through which one pawl process makes and reverts temporary changes to
 PDBs."""
 
-from __future__ import annotations
-
 from pawl.core.ports.temporary_changes import TemporaryChange
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.process import SimPort

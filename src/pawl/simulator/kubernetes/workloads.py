@@ -1,9 +1,5 @@
 """Convert the simulated workloads to the `Workloads` model."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from pawl.core.drain.inventory.dependency_graph import DEPENDS_ON
 from pawl.core.formats.workloads.collector import BARE
 from pawl.core.model.facts.markers import CORDON
@@ -26,9 +22,7 @@ from pawl.core.model.kube.facts import (
 )
 from pawl.core.model.kube.owners import HASH
 from pawl.simulator.kubernetes.pods import TEMPLATE
-
-if TYPE_CHECKING:
-    from pawl.simulator.world import World
+lazy from pawl.simulator.world import World
 
 
 def _on_node(name: str) -> NodeTerm:

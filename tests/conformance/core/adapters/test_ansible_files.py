@@ -1,7 +1,5 @@
 """pawl reads an inventory as ansible-core does, and refuses the inventories that it rejects."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The debug log and component logs, with a real sshd and an HTTPS server."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import AsyncIterator, Iterator

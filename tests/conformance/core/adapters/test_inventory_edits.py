@@ -1,7 +1,5 @@
 """After pawl has edited an inventory, ansible-core gives every host the new values."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A response that trickles in times out, but a large response on a slow connection succeeds."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

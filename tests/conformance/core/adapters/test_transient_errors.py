@@ -1,7 +1,5 @@
 """Transient errors from an API server or an etcd member are treated like a missing response."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Checks the flag rules in `pawl.core.model.facts.etcd_flags` against real etcd binaries."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Verdicts on PDBs, webhooks and broken workloads, from API objects to the findings of a plan."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from pathlib import Path
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """The prober detects lost writes without endangering a real etcd and API server."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

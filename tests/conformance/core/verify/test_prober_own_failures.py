@@ -1,7 +1,5 @@
 """A real API server and etcd reject the prober, and the report shows no outage."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

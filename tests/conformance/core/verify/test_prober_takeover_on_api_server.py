@@ -4,8 +4,6 @@ When another runner takes over the upgrade, the old prober stops without disturb
 new prober also reads back the keys of a killed one.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

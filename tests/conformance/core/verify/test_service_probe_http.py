@@ -1,7 +1,5 @@
 """The service probe sends the same request as the service's users, with TLS for https URLs."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import threading

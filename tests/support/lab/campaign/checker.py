@@ -4,8 +4,6 @@ Availability comes from the campaign's own clients. pawl's output supplies only 
 it stopped components, and the reports to check. All times are Unix times.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple

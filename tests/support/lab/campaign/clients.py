@@ -1,7 +1,5 @@
 """Records which etcd members and API servers serve requests. Uses only the standard library."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import threading
@@ -100,7 +98,7 @@ class Clients:
         start, ok = time.time(), True
         try:
             request(connection)
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             ok = False
         self.samples.append(Sample(component, host, start, time.time(), ok))
         return ok

@@ -1,7 +1,5 @@
 """Runs pawl while the scheduled faults occur, and follows only the commands that pawl prints."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

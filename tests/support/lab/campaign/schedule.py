@@ -1,7 +1,5 @@
 """Derives the scenario and the faults of a campaign from its seed."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from random import Random
 

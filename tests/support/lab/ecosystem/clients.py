@@ -1,7 +1,5 @@
 """Clients that measure application outages. They share no code with pawl and never retry."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -63,7 +61,7 @@ class Database:
 def succeeds(request: Request) -> bool:
     try:
         request()
-    except (OSError, HTTPException, psycopg.Error):
+    except OSError, HTTPException, psycopg.Error:
         return False
     return True
 

@@ -1,7 +1,5 @@
 """Installs the third-party software and the applications in a kubeadm lab with two workers."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Iterable, Iterator

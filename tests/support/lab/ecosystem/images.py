@@ -1,7 +1,5 @@
 """Assembles container images from the built binaries and this host's Debian packages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The applications. Each HTTP workload is the lab's web server, which Traefik serves at /NAME."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from support.lab.ecosystem.clients import DATABASE_PORT

@@ -1,7 +1,5 @@
 """Create and boot the guest, and run commands in it."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """The lab for an emulated host. As a script, builds its images for the given Kubernetes release."""
 
-from __future__ import annotations
-
 import sys
 
 from lab.cli import DEFAULT

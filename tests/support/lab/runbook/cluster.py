@@ -1,7 +1,5 @@
 """Installs Prometheus, Chaos Mesh and Redis clients in a kubeadm lab with two workers."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

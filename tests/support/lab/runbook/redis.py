@@ -1,7 +1,5 @@
 """Reads the connections that redis_client.go has recorded in Redis. It shares no code with pawl."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """Release notes: extraction, deduplication and evaluation against cluster facts."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Urgent release notes: the shipped table, its coverage, and notes that facts can manual."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

@@ -1,7 +1,5 @@
 """The inventory end to end: add-on tables, hops, findings and output formats."""
 
-from __future__ import annotations
-
 import csv
 import io
 import re

@@ -1,7 +1,5 @@
 """The pure parts of the inventory: images, constraints, RBAC, Go build information, Corefiles."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

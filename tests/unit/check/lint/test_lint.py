@@ -1,7 +1,5 @@
 """`pawl lint`: detection, automatic fixes and report formats."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

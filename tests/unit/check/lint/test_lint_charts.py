@@ -1,7 +1,5 @@
 """Linting Helm charts, with a stub that replays the output of helm 3.22."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os
@@ -169,7 +167,7 @@ def test_packaged_chart_cannot_write_outside_its_directory(name: str, tmp_path: 
     helm_path.write_text(f"#!/bin/sh\necho '{MISSING}' >&2; exit 1\n")
     helm_path.chmod(0o755)
     (unread,) = linted(str(tmp_path / "shop.tgz"), str(helm_path)).not_read
-    assert ("dependencies" if "link" in name else "outside the chart") in unread.why
+    assert ("outside the destination" if ".." in name else "dependencies") in unread.why
     assert not outside.exists()
 
 

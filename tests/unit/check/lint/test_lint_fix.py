@@ -5,8 +5,6 @@ the object is equivalent after upstream defaulting and conversion when only its 
 `python -m tools.release_data conversions` generates it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections import defaultdict

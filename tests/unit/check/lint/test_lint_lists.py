@@ -1,7 +1,5 @@
 """A List that is read item by item gives the same results as a full parse, and as documents."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

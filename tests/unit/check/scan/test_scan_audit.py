@@ -1,7 +1,5 @@
 """Audit logs: the prefilter finds exactly the relevant records, which are grouped by client."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from pathlib import Path

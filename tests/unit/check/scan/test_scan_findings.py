@@ -1,7 +1,5 @@
 """The pure part of `pawl check scan`: grading evidence and avoiding false findings."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

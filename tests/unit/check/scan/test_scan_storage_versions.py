@@ -1,7 +1,5 @@
 """Storage versions in etcd: which resources to check, how to decode them, and the findings."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Add-on install commands, run as real processes: arguments, kubeconfig and output."""
 
-from __future__ import annotations
-
 import stat
 from pathlib import Path
 from typing import cast

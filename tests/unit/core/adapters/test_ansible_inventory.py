@@ -1,7 +1,5 @@
 """Reading SSH login settings from Ansible inventories, which are untrusted input."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Observing an API server that returns its version and readiness but hangs on /metrics."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

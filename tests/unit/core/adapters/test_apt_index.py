@@ -1,7 +1,5 @@
 """Parsing Debian repository indexes and selecting the newest revision of a release."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.adapters.artifacts.packages.aptindex import (

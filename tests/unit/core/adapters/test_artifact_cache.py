@@ -1,7 +1,5 @@
 """The artifact cache returns only verified files and tolerates corruption and crashes."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import signal

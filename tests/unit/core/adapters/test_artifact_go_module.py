@@ -1,7 +1,5 @@
 """The generated go.mod of the temporary build module, and build progress from go's output."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The resolver tries sources in order, reports which one it used, and fails on a bad checksum."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

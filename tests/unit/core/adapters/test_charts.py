@@ -1,7 +1,5 @@
 """The rules for the values, CRDs and error messages of a planned Helm chart."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests for durations with units in pawl.yaml."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

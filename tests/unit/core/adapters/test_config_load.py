@@ -1,7 +1,5 @@
 """Loading pawl.yaml reports all errors together, each with its path, cause and fix."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, get_args, get_type_hints
 

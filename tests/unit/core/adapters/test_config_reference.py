@@ -1,7 +1,5 @@
 """The JSON schema, the settings reference and the draft config match the settings structs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

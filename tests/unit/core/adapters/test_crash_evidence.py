@@ -1,7 +1,5 @@
 """The evidence for a diagnosis, which the real scripts read from real files."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """A repeated inspection skips only the credential files that have not changed."""
 
-from __future__ import annotations
-
 import base64
 import subprocess
 from pathlib import Path

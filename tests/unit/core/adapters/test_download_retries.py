@@ -1,7 +1,5 @@
 """Downloads survive temporary errors, and do not wait on a machine without internet access."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from contextlib import AbstractContextManager

@@ -1,7 +1,5 @@
 """Comparing etcd member data never blocks writes on two members at once."""
 
-from __future__ import annotations
-
 import anyio
 import pytest
 

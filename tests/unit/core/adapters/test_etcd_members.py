@@ -1,7 +1,5 @@
 """Matching the entries of the etcd member list to hosts."""
 
-from __future__ import annotations
-
 from pawl.core.adapters.etcd.gateway import MemberEntry
 from pawl.core.adapters.etcd.members import hosts_of
 from pawl.core.model.settings.machines import HostConfig

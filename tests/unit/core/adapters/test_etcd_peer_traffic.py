@@ -1,7 +1,5 @@
 """Confirming the links of an etcd 3.6 follower, whose leader is "a" and whose other peer is "b"."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

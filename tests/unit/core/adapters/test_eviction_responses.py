@@ -1,7 +1,5 @@
 """Interpreting eviction responses, including webhook errors that imitate API server messages."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.adapters.kube.client import KubeRefused

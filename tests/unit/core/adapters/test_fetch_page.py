@@ -1,7 +1,5 @@
 """Fetching public pages requires TLS, also after redirects, and enforces a size limit."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

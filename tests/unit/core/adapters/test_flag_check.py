@@ -1,7 +1,5 @@
 """Flag validation, with real output of Kubernetes 1.36.0/1.37.0 and etcd 3.5.33/3.6.14."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.adapters.hosts import flagcheck

@@ -1,7 +1,5 @@
 """The input for validating a host's flags with a local binary: flags and files, but no secrets."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Reading Go build information from files and image archives."""
 
-from __future__ import annotations
-
 import io
 import json
 import tarfile

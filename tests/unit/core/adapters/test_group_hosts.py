@@ -1,7 +1,5 @@
 """Turning the machines of groups into hosts, and matching nodes and etcd endpoints to them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

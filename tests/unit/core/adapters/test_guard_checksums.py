@@ -1,7 +1,5 @@
 """The guard hashes a staged file only if its last verification may no longer be valid."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import subprocess

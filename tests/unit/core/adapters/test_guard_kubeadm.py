@@ -1,7 +1,5 @@
 """The guard's kubeadm verb, and the commands and files that pawl passes to it."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import os

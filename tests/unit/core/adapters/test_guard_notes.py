@@ -1,7 +1,5 @@
 """The guard stores the cluster's history on a host, and the inspection script reads it back."""
 
-from __future__ import annotations
-
 import subprocess
 from importlib import resources
 from pathlib import Path

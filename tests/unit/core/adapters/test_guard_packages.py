@@ -1,7 +1,5 @@
 """Package installation by guard.sh and its dry run, using the real dpkg in a temporary root."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

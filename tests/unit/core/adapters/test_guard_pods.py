@@ -1,7 +1,5 @@
 """How guard.sh removes and restores static pod manifests and switches binaries."""
 
-from __future__ import annotations
-
 import hashlib
 import subprocess
 from importlib import resources

@@ -1,7 +1,5 @@
 """How the watchdog in guard.sh is armed, recovers components, and removes itself."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import subprocess

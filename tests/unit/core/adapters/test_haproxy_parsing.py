@@ -1,7 +1,5 @@
 """Parsing HAProxy runtime API responses and the server lines of its configuration file."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.adapters.balancer import configfile, runtime

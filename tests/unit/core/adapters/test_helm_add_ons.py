@@ -1,7 +1,5 @@
 """Helm releases as add-ons, with a fake API server and a script in the place of Helm."""
 
-from __future__ import annotations
-
 import json
 import os
 from base64 import b64encode

@@ -1,7 +1,5 @@
 """Hooks and reboots run through the real guard script, with a local shell instead of SSH."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

@@ -1,7 +1,5 @@
 """The clock offset of a host does not depend on how long the host takes to respond."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.adapters.hosts.reader import parse

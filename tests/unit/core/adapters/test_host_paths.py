@@ -1,7 +1,5 @@
 """Finding binaries on hosts where `sudo` uses a restricted PATH."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

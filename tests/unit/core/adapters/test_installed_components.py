@@ -1,7 +1,5 @@
 """Observing installed components, regardless of their systemd unit names."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Setting variables in an Ansible inventory keeps everything else as it is."""
 
-from __future__ import annotations
-
 import itertools
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Editing the ClusterConfiguration of the kubeadm-config ConfigMap."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 

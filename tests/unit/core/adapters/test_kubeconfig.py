@@ -1,7 +1,5 @@
 """How pawl's API client and the prober use a kubeconfig."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import os

@@ -1,7 +1,5 @@
 """The code that differs on macOS. These tests hide the Linux features, so they run on both."""
 
-from __future__ import annotations
-
 import os
 import platform
 import resource

@@ -1,7 +1,5 @@
 """A poll of the nodes requests only those that differ from the watch."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import anyio

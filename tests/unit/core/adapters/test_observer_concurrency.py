@@ -1,7 +1,5 @@
 """How many hosts are observed concurrently, and when each host's deadline starts."""
 
-from __future__ import annotations
-
 import asyncio
 import resource
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """When pawl interrupts a command, all of the command's child processes are stopped too."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Loading real Prometheus rule files: the etcd mixin and the kube-state-metrics rules."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

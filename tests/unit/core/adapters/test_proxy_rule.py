@@ -1,7 +1,5 @@
 """Every HTTP client for servers outside the cluster uses the environment's proxy."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from types import SimpleNamespace
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """A failed request is described in one short sentence that uses the system's error text."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from pathlib import Path

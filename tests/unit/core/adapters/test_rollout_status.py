@@ -1,7 +1,5 @@
 """The status of a rollout states only what Kubernetes counts."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

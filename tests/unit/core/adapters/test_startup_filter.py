@@ -1,7 +1,5 @@
 """The script that keeps node-local proxies away from a starting API server."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Static pod manifests are edited in place, without unintended changes."""
 
-from __future__ import annotations
-
 import base64
 import json
 

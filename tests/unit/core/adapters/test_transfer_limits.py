@@ -1,7 +1,5 @@
 """Uploads from the workstation are limited, and downloads on the hosts are not."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Detecting API servers that are not listed in pawl.yaml."""
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 import anyio

@@ -1,7 +1,5 @@
 """Custom classes load from PYTHONPATH, however Python was started."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

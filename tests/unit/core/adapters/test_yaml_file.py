@@ -1,7 +1,5 @@
 """Numbers, invalid values and encrypted content in pawl's own YAML files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,8 +1,6 @@
 """`decide()` gives a reason for each decision and never starts a step that violates an
 invariant."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

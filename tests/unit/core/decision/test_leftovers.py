@@ -1,7 +1,5 @@
 """Tests the detection of a kubelet that is installed but has not started."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Every reader and writer of Kubernetes YAML agrees with kubectl on each kind of scalar."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

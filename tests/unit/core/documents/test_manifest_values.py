@@ -1,7 +1,5 @@
 """YAML and JSON are decoded to the values that kubectl would send."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.documents.trees import Unparsable

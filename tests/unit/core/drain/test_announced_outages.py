@@ -1,7 +1,5 @@
 """The plan names the pods that stop without an eviction, and the operators that block a drain."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Capacity of the remaining nodes: a shortage is reported only if no placement is possible."""
 
-from __future__ import annotations
-
 import itertools
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """A workload of a built-in kind behaves like that kind, even if a custom resource owns it."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which DaemonSet pods a node is missing, and whether the node or the DaemonSet is at fault."""
 
-from __future__ import annotations
-
 from pawl.core.drain.inventory.daemonset_gaps import DaemonSetGap, daemonset_gaps
 from pawl.core.model.facts.cluster import Taint
 from pawl.core.model.kube.facts import Controller, Node, Pod, PodShape, Toleration, Workloads

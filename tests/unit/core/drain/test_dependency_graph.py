@@ -1,7 +1,5 @@
 """Each kind of evidence creates a dependency edge, and nothing else does."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 import yaml

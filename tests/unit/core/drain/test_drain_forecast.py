@@ -1,7 +1,5 @@
 """Forecasting drain obstacles before planning: pawl either resolves them or reports them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

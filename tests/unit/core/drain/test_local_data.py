@@ -1,7 +1,5 @@
 """Finding the PersistentVolumes that are lost with a node, from API objects."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

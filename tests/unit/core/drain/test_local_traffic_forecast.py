@@ -1,7 +1,5 @@
 """The drain forecast for Services with `externalTrafficPolicy: Local`."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Predicted durations of pod moves."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """The groups of nodes that must not all be drained at once."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.drain.planning.forecast import forecast_drains

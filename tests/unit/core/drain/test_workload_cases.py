@@ -1,8 +1,6 @@
 """Properties of the whole catalog in tests/cases/workloads. Each case is also tested through the
 CLI."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.drain.planning.move_plan import MovePlan

@@ -1,7 +1,5 @@
 """The progress display describes every change without its internal name."""
 
-from __future__ import annotations
-
 import re
 from typing import get_args
 

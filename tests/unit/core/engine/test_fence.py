@@ -1,7 +1,5 @@
 """Fencing of one pawl process: the Lease, the epochs on hosts, and how rejections are handled."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Awaitable, Callable
 from typing import Any

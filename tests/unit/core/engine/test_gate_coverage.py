@@ -1,7 +1,5 @@
 """No destructive call of a port bypasses the gate."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

@@ -1,7 +1,5 @@
 """A condition that held in earlier observations does not have to be waited for again."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Determining from a holder identity whether its process is alive."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 

@@ -1,7 +1,5 @@
 """An inspection of a host is reused only briefly, and never across a side effect."""
 
-from __future__ import annotations
-
 import anyio
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The time of a component's recovery changes only if the component fails again."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace as Stub

@@ -1,7 +1,5 @@
 """The events that a run journals, and the duplicates that it omits."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

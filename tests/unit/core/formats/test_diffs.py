@@ -1,7 +1,5 @@
 """Diffs of whole objects and text files."""
 
-from __future__ import annotations
-
 import textwrap
 from typing import Any
 

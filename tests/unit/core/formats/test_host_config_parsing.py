@@ -1,7 +1,5 @@
 """Parsing host files into facts. Each flag keeps its file and line, and secrets are dropped."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.documents.trees import from_yaml

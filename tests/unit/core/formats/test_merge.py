@@ -1,7 +1,5 @@
 """Three-way merges of JSON values, and of kubeadm's workloads."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """The minor version in apt, dnf and zypper sources."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.formats.package_sources import minors_in, outdated, with_minor

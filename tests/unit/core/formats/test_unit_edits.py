@@ -1,7 +1,5 @@
 """The flags of a unit are parsed and written with the same rules that systemd uses."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.formats.host_config.unit_edits import with_flags

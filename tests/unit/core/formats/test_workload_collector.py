@@ -1,7 +1,5 @@
 """Invalid and unusual objects in the lists from which workloads are gathered."""
 
-from __future__ import annotations
-
 from support.workloads import parse_workloads
 
 

@@ -1,7 +1,5 @@
 """Every kind of step has a duration estimate, a title and an executor."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Detecting when an etcd member has computed the hash of its data."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.facts.compaction import COMPACTIONS_METRIC, REVISION_METRIC, hashed_revision

@@ -1,7 +1,5 @@
 """Formatting durations for display and parsing Go duration flags."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.durations import format_duration, parse_go_duration

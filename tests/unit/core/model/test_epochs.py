@@ -1,7 +1,5 @@
 """Which fencing epochs reported by hosts are trusted."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Converting etcd flags between releases. tests/conformance checks against the real binaries."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.facts import etcd_flags

@@ -1,7 +1,5 @@
 """Editing and comparing command-line flags."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.facts import flags

@@ -1,7 +1,5 @@
 """Indexes do not change the value of a cluster state, and stay correct through edits."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 

@@ -1,7 +1,5 @@
 """The origin of a node's labels, according to its managedFields."""
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.formats.workloads import convert

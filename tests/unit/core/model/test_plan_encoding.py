@@ -1,7 +1,5 @@
 """The plan as data: its digest, decoding, and rejection of unknown content."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 

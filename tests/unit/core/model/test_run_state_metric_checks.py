@@ -1,7 +1,5 @@
 """How pausing and resuming a run affects the state of its metric checks."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.events import HealthChecksEvaluated, HealthChecksStarted, Paused, Resumed

@@ -1,7 +1,5 @@
 """Findings shared by many objects are merged, and differing findings are kept separate."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.errors import Refused

@@ -1,7 +1,5 @@
 """Components that stop together on a stacked control plane node, and half-completed upgrades."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.actions import UpgradeControlPlaneNode

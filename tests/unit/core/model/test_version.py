@@ -1,7 +1,5 @@
 """Versions and minor versions follow semantic versioning order."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -1,7 +1,5 @@
 """Waivers have an owner and an expiry date, are always shown, and never cover a safety check."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """An upgrade and its rollback have the same kinds of step, in every layout."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from functools import cache

@@ -1,7 +1,5 @@
 """The steps that the planner produces for common clusters, their order, and rejected targets."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The text form of a plan contains everything that an operator needs before approving it."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.durations import format_duration

@@ -1,7 +1,5 @@
 """A restore reinstates the binary or image that was running at snapshot time."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

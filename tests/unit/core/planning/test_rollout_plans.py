@@ -1,7 +1,5 @@
 """The concurrency limits in a plan, the decisions that enforce them, and the predicted duration."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

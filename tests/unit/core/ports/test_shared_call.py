@@ -1,7 +1,5 @@
 """Concurrent callers share a read, but never one that began before their call."""
 
-from __future__ import annotations
-
 import anyio
 import pytest
 

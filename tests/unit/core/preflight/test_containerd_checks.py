@@ -1,7 +1,5 @@
 """Findings about containerd, with and without `--containerd`."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

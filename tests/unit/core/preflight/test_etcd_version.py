@@ -1,7 +1,5 @@
 """The etcd version that a plan ends with, compared with the target Kubernetes version."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The findings about machine groups."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 import pytest

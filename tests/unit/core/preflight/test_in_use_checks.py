@@ -1,7 +1,5 @@
 """Checking host configuration against release data. Each finding has a file and line."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

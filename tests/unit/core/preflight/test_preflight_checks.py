@@ -1,8 +1,6 @@
 """Preflight checks detect each risk and pass a healthy cluster. Every code is tested and
 documented."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The tables of known problems, and their extraction from Kubernetes' release notes."""
 
-from __future__ import annotations
-
 import pytest
 from tools.release_data import regressions
 

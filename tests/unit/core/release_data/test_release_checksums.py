@@ -1,7 +1,5 @@
 """pawl ships checksums for the releases in its release data."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.adapters.artifacts.catalog import expand

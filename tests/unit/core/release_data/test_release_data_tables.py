@@ -1,7 +1,5 @@
 """The shipped release data is complete and matches the schemas that it was extracted from."""
 
-from __future__ import annotations
-
 import json
 from functools import cache
 from typing import Any

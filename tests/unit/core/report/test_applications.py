@@ -1,7 +1,5 @@
 """The report lists every outage, and compares it with the plan's announcement."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """A workstation without a network is not reported as an outage, and an outage always is."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The report's comparison of the cluster before and after a run."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.model.facts.cluster import ClusterState, Node, Unread

@@ -1,7 +1,5 @@
 """Reports of runs with many nodes summarize similar rows and keep the exceptions."""
 
-from __future__ import annotations
-
 from pawl.core.model import events as e
 from pawl.core.model.plan import Target
 from pawl.core.planning.planner import plan

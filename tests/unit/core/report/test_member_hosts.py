@@ -1,7 +1,5 @@
 """The report names an etcd member after its host, although the prober knows only its URL."""
 
-from __future__ import annotations
-
 from pawl.core.report.measured import EtcdStats, MemberDowntime, ProbeResults
 from pawl.core.report.redundancy import with_member_hosts
 

@@ -1,7 +1,5 @@
 """Statistics over prober records. Missing measurements must never be reported as zero."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import permutations
 from pathlib import Path

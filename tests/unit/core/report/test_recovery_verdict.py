@@ -1,7 +1,5 @@
 """The verdict of a rollback states each result once, and the notes name every subject."""
 
-from __future__ import annotations
-
 from pawl.core.model.outages import Recovery
 from pawl.core.report.end_state import recovery_indicator, recovery_notes
 

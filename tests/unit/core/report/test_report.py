@@ -1,7 +1,5 @@
 """The report of a small run: what it claims and what it must not claim."""
 
-from __future__ import annotations
-
 from xml.etree import ElementTree
 
 import msgspec

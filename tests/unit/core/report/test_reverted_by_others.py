@@ -1,7 +1,5 @@
 """A temporary change that an operator or a reboot has reverted is not a problem of the run."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.events import AnyEvent, EffectDone, StateObserved

@@ -1,7 +1,5 @@
 """The reports of an upgrade and of its rollback state the total outage, and whether it is over."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

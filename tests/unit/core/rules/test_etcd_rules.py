@@ -1,7 +1,5 @@
 """etcd upgrade paths, minimum patch versions, dropped flags and quorum rules."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

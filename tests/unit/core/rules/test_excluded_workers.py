@@ -1,7 +1,5 @@
 """The limits on leaving unavailable workers out of a plan."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

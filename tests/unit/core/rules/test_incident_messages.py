@@ -1,7 +1,5 @@
 """The wording of findings that an operator reads during an incident."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Detecting manifest flags that are missing from the kubeadm configuration."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.app.check.kubeadm_config import parse_config

@@ -1,7 +1,5 @@
 """A refusal lists one finding per cause."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import anyio

@@ -1,7 +1,5 @@
 """Predicting step durations from earlier runs and from earlier steps of the current run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

@@ -1,7 +1,5 @@
 """When maintenance windows and freezes are open, including across daylight saving changes."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 

@@ -1,7 +1,5 @@
 """Forecasting when a run finishes if maintenance windows close and reopen during it."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

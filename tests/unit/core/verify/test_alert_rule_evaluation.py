@@ -1,7 +1,5 @@
 """Alert rule evaluation, pod placement, charts, silences and backtesting."""
 
-from __future__ import annotations
-
 import math
 import re
 

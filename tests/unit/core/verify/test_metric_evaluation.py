@@ -1,7 +1,5 @@
 """Metric evaluation on series with known properties. The benchmarks measure its error rate."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 

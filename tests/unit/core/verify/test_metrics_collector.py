@@ -1,7 +1,5 @@
 """Collecting metrics while pods move: moved pods are not missing, and missing data is reported."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 

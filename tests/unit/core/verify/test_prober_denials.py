@@ -1,7 +1,5 @@
 """A 401 or 403 response is a failure of the cluster only if the prober's credential is valid."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.model.probe_records import NotMeasured, Request

@@ -1,7 +1,5 @@
 """Failures of the prober itself: a full disk and errors in its probes."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import resource

@@ -1,7 +1,5 @@
 """The prober uses the same configuration as pawl and exits when the cluster is gone."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

@@ -1,7 +1,5 @@
 """The prober deletes its namespace only if a prober created it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """The prober retries in exactly the cases in which client-go does."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest
@@ -81,7 +79,7 @@ def test_dead_connection_is_dropped_like_client_go(answers: bool, lasts: float) 
         try:
             async with asyncio.timeout(60.0):
                 await connection.request(HttpRequest("GET", "/"))
-        except (ConnectionLost, TimeoutError):
+        except ConnectionLost, TimeoutError:
             assert wire.aborted is connection._closed is not answers
         return loop.time() - started
 

@@ -1,7 +1,5 @@
 """The prober exits when another runner takes over the upgrade, and not earlier."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The prober limits its rates and its data."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import closing

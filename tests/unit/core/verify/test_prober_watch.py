@@ -1,7 +1,5 @@
 """The prober reopens its watch quickly and backs off if the server keeps refusing it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Adding label matchers to every selector of a PromQL query."""
 
-from __future__ import annotations
-
 import pytest
 
 from pawl.core.verify.analysis.promql import add_matchers

@@ -1,7 +1,5 @@
 """Silences expire soon after the work on a host ends, and after the run ends for any reason."""
 
-from __future__ import annotations
-
 import asyncio
 
 import anyio

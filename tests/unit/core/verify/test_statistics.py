@@ -1,7 +1,5 @@
 """The statistical tests, checked against enumeration, published tables, R and SciPy."""
 
-from __future__ import annotations
-
 import itertools
 import math
 

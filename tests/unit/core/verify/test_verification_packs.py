@@ -1,7 +1,5 @@
 """Verification packs: the file format, failures versus errors, and running real commands."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

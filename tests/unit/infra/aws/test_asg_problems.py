@@ -1,7 +1,5 @@
 """The Auto Scaling features that moto does not implement."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Offline AWS tests: IAM policies and error classification."""
 
-from __future__ import annotations
-
 import ast
 import json
 import re

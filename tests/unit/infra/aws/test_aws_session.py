@@ -1,7 +1,5 @@
 """pawl's AWS client with the real botocore: credentials, pages and the variables of children."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """API servers as AWS load balancer targets, identified by address and registered port."""
 
-from __future__ import annotations
-
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread

@@ -1,7 +1,5 @@
 """The reading of CloudFormation templates, and the sizes that an update gives a group."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

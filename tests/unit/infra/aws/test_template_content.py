@@ -1,7 +1,5 @@
 """Which versions of a launch template launch identical instances."""
 
-from __future__ import annotations
-
 from itertools import permutations
 from typing import Any
 

@@ -4,8 +4,6 @@ These are the same sources that `pawl check scan` reads, aggregated by client. R
 itself are excluded.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Sequence

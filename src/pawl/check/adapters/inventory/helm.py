@@ -1,7 +1,5 @@
 """Read the chart name, versions and kubeVersion of each Helm release, but never its values."""
 
-from __future__ import annotations
-
 from pawl.check.adapters.scan.helm import read_revisions
 from pawl.check.inventory.facts import Release
 from pawl.check.scan.facts import UnavailableSource

@@ -1,7 +1,5 @@
 """Partial Kubernetes object schemas with only the fields that the inventory needs."""
 
-from __future__ import annotations
-
 from msgspec import field
 
 from pawl.check.inventory.facts import Rule, Subject

@@ -6,8 +6,6 @@ build information. It inspects at most one pod per workload and `MAX_PROCESSES` 
 and never reads process memory or environment variables.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from collections import defaultdict
@@ -104,7 +102,7 @@ async def _read_binaries(
                 continue
             try:
                 info = await _read_build_info(reader, pid)
-            except (go_build_info.NotGo, ProcessLookupError):  # the process may have exited
+            except go_build_info.NotGo, ProcessLookupError:  # the process may have exited
                 continue
             except PermissionError:
                 denied += 1

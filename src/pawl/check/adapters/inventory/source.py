@@ -5,11 +5,8 @@ pawl's own user agent, and only API versions that every supported API server ser
 Taking an inventory therefore never adds to the deprecated API usage that `pawl check scan` reports.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING
 
 from pawl.check.adapters.definitions import CRD_PAGE_QUERY, CrdObject
 from pawl.check.adapters.inventory import callers, helm, workloads
@@ -35,9 +32,7 @@ from pawl.core.model.kube.api_common import ApiObject
 from pawl.core.model.kube.api_objects import ConfigMapPart
 from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.version import Version
-
-if TYPE_CHECKING:
-    from pawl.check.adapters.inventory import processes
+lazy from pawl.check.adapters.inventory import processes
 
 DEFAULT_RBAC_LABEL = ("kubernetes.io/bootstrapping", "rbac-defaults")
 

@@ -1,7 +1,5 @@
 """List workloads and their pods one page at a time, keeping only the inventory's fields."""
 
-from __future__ import annotations
-
 import sys
 from collections import defaultdict
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Find the APIs that manifests use, to determine which release notes apply to them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.check.adapters.manifests.streams import ManifestReader, documents_in

@@ -1,7 +1,5 @@
 """Load CHANGELOG-1.N.md from a file, a directory, the cache, or a URL with TLS verification."""
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

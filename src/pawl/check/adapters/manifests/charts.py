@@ -1,12 +1,11 @@
 """Detect and inspect Helm charts without running helm. The `renderer` module renders them."""
 
-from __future__ import annotations
-
 import os
 import re
 import zlib
 from collections.abc import Iterator
 from pathlib import Path
+lazy import tarfile
 
 from pawl.core import user_files
 
@@ -35,12 +34,10 @@ def is_chart(path: str, *, if_unreadable: bool = False) -> bool:
         return os.path.exists(os.path.join(path, "Chart.yaml"))
     if not path.endswith(PACKAGE_SUFFIX) or not os.path.isfile(path):
         return False
-    import tarfile  # imported lazily because most repositories have no packaged charts
-
     try:
         with tarfile.open(path) as archive:
             return any(_CHART.fullmatch(m.name) for m in archive)
-    except (OSError, EOFError, tarfile.TarError, zlib.error):
+    except OSError, EOFError, tarfile.TarError, zlib.error:
         return if_unreadable
 
 

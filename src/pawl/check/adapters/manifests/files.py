@@ -1,7 +1,5 @@
 """Discover manifests in files, directories, Helm charts and standard input."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex
@@ -9,7 +7,6 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING
 
 from pawl.check.adapters.manifests import charts, kustomize
 from pawl.check.lint.finding import NotRead
@@ -18,9 +15,7 @@ from pawl.core import user_files
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.path_patterns import matches
 from pawl.core.model.plural import abbreviate, counted
-
-if TYPE_CHECKING:
-    from pawl.check.adapters.manifests.renderer import Renderer
+lazy from pawl.check.adapters.manifests.renderer import Renderer
 
 SUFFIXES = (".yaml", ".yml", ".json")
 READ_AHEAD = 200
@@ -106,8 +101,6 @@ class ManifestFinder(ABC):
     @cached_property
     def _renderer(self) -> Renderer:
         """Create the Helm renderer. The import is lazy because most runs encounter no chart."""
-        from pawl.check.adapters.manifests.renderer import Renderer
-
         return Renderer(self._helm, self._versions.target, self._versions.served)
 
     def _walk(self, path: str) -> Iterator[tuple[Callable[[str], object], str]]:

@@ -1,7 +1,5 @@
 """Apply `pawl lint --fix` to files, and record the reason for each finding that is not fixed."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import functools

@@ -1,7 +1,5 @@
 """Inspect kustomizations to find their patches, and objects that exist only after a build."""
 
-from __future__ import annotations
-
 import functools
 import os
 import re

@@ -1,7 +1,5 @@
 """Fetch the latest Kubernetes patch versions and cache them to supplement the release data."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from pathlib import Path
@@ -33,7 +31,7 @@ def load_cached() -> Refreshed | None:
     """Return the cached latest patch versions, or None if the cache is missing or unreadable."""
     try:
         return decode_json(cache_file().read_bytes(), Refreshed)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
 
 

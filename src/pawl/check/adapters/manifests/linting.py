@@ -1,7 +1,5 @@
 """Run the lint rules on manifests from any source, and optionally fix the files."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path
@@ -18,6 +16,7 @@ from pawl.core import user_files
 from pawl.core.formats.yaml_header import Lines, Peek, peek, split
 from pawl.core.formats.yaml_node import Node, from_python
 from pawl.core.model.findings import Severity
+lazy from pawl.check.adapters.manifests.fixes import ManifestFixer
 
 _UNRENDERED_NOTE = "found in a template that was not rendered, so it may not appear in the output"
 _DISABLED_TEMPLATE_NOTE = (
@@ -57,8 +56,6 @@ class Linter(ManifestReader):
     def fix(self) -> None:
         """Apply the automatic fixes to the manifest files that were linted. For each finding that
         cannot be fixed, record the reason."""
-        from pawl.check.adapters.manifests.fixes import ManifestFixer
-
         self.findings = ManifestFixer(
             self._read, self._roots, SKIPPED, self._versions_differ
         ).fixed(self.findings)

@@ -8,8 +8,6 @@ offline helm knows no kinds. Removed API versions cannot be disabled: helm's bui
 to extensions/v1beta1.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -154,7 +152,7 @@ def _missing_dependencies(chart: str) -> list[str]:
     try:
         dependencies = _load_mapping(chart_yaml).get("dependencies") or ()
         return [d["name"] for d in dependencies]
-    except (RenderError, TypeError, KeyError):
+    except RenderError, TypeError, KeyError:
         return []  # let helm report the error
 
 
@@ -174,27 +172,17 @@ def _without_dependencies(chart: str, without: Sequence[str], scratch: str) -> s
             metadata["dependencies"] = [
                 d for d in metadata.get("dependencies") or () if d.get("name") not in without
             ]
-            (copy / part.name).write_text(json.dumps(metadata), encoding="utf-8")
+            (copy / part.name).write_text(json.dumps(metadata))
         elif part.name not in ("Chart.lock", "requirements.lock"):
             (copy / part.name).symlink_to(part)
     return str(copy)
 
 
 def _unpack(package: str, directory: Path) -> Path:
-    """Extract the regular files of a packaged chart, and return the chart's directory.
-
-    The extraction filters of `tarfile` require Python 3.11.4, and Debian 12 has 3.11.2.
-    """
+    """Extract the regular files of a packaged chart, and return the chart's directory."""
     try:
         with tarfile.open(package) as archive:
-            for member in archive:
-                name = Path(member.name)
-                if name.is_absolute() or ".." in name.parts:
-                    raise RenderError(f"the package has a path outside the chart: {member.name!r}")
-                if member.isreg() and (source := archive.extractfile(member)):
-                    (directory / name).parent.mkdir(parents=True, exist_ok=True)
-                    with source, (directory / name).open("wb") as target:
-                        shutil.copyfileobj(source, target)
+            archive.extractall(directory, filter(tarfile.TarInfo.isreg, archive), filter="data")
     except (OSError, EOFError, tarfile.TarError, zlib.error) as error:
         raise RenderError(f"the package cannot be unpacked: {error}") from error
     if not (metadata := next(directory.glob("*/Chart.yaml"), None)):

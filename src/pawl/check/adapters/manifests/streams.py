@@ -1,7 +1,5 @@
 """The YAML and JSON manifest reader that all commands share. It reads one document at a time."""
 
-from __future__ import annotations
-
 import re
 from abc import abstractmethod
 from collections.abc import Iterator

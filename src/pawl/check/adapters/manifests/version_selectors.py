@@ -8,8 +8,6 @@ A name selector matches an object's original name and every name that it has had
 (kustomize, api/resmap/reswrangler.go, `Select`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

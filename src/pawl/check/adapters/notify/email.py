@@ -3,8 +3,6 @@
 Only mail to a relay on localhost that needs no password is sent unencrypted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import smtplib
 from email.message import EmailMessage

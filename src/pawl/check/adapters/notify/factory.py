@@ -1,7 +1,5 @@
 """Create the notifiers that are configured in pawl.yaml, and load their secrets."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 

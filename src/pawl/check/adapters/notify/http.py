@@ -4,8 +4,6 @@ The webhook URL is a secret, so redirects are not followed and errors only inclu
 the exception type or the proxy's error. The `Idempotency-Key` header carries the notification ID.
 """
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import urlsplit
 

@@ -3,8 +3,6 @@
 Secrets are never stored in pawl.yaml, and never appear in errors, logs or events.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Mapping
 from pathlib import Path

@@ -6,8 +6,6 @@ block. Without search strings, all clients are reported, and each host aggregate
 Memory use depends on the number of clients, not on the number of records.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import zlib
@@ -15,7 +13,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import dataclass
 from importlib import resources
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import BinaryIO
 
 import msgspec
 
@@ -23,9 +21,7 @@ from pawl.check.scan.auditlog import CallAggregator, first_timestamp_in, matchin
 from pawl.check.scan.facts import AuditLogFile, ScanFact, ScanNote, UnavailableSource
 from pawl.core.adapters.bounded import MAX_LINE_BYTES, LineSplitter
 from pawl.core.model.errors import PawlError, Unreachable
-
-if TYPE_CHECKING:
-    from pawl.core.adapters.hosts.connection import Connections
+lazy from pawl.core.adapters.hosts.connection import Connections
 
 SCRIPT = resources.files("pawl.check.adapters.scan").joinpath("audit.sh").read_text()
 BLOCK_BYTES = 4 << 20

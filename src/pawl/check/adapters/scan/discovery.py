@@ -5,8 +5,6 @@ each group version is queried separately. Discovery requests do not access resou
 set the deprecated API metric.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 

@@ -4,8 +4,6 @@ All requests use the v1 APIs. Only the fields that the scan evaluates are decode
 schema can be a megabyte in size.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 
@@ -143,6 +141,6 @@ def ca_bundle_expiry(bundle: str) -> float | None:
     """
     try:
         certificates = x509.load_pem_x509_certificates(base64.b64decode(bundle))
-    except (ValueError, binascii.Error):
+    except ValueError, binascii.Error:
         return None
     return max((c.not_valid_after_utc.timestamp() for c in certificates), default=None)

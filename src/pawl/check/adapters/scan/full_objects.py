@@ -3,8 +3,6 @@
 Examples are a volume's plugin, an autoscaler's scale target and the kube-proxy configuration.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Iterator
 

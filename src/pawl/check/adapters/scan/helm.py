@@ -4,10 +4,7 @@ The deployed revision and the latest revision of each release are read. A manife
 Secrets, so only its lint findings are kept.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import TypeVar
 
 from pawl.check.adapters.manifests.linting import Linter
 from pawl.check.lint.finding import LintFinding, NotRead
@@ -17,14 +14,13 @@ from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.helm import PATHS, STORAGES, Revision, fetch, in_use, revisions
 from pawl.core.model.errors import PawlError
 
-T = TypeVar("T")
 MAX_OBJECT_BYTES = 3 << 20
 """The largest object that an API server accepts, in bytes. A Helm release that contains a larger
 object is reported as unreadable instead of parsed: a release crafted by a tenant can decompress to
 twenty times this size, and parsing it would take gigabytes of memory."""
 
 
-async def read_revisions(
+async def read_revisions[T](
     client: KubeClient, read: Callable[[KubeClient, Revision], Awaitable[T]]
 ) -> AsyncIterator[tuple[Revision, T] | UnavailableSource | ScanNote]:
     """Call the function `read` for each Helm release revision in use, and yield its result or the

@@ -1,7 +1,5 @@
 """The `ScanSource` for a live cluster. If one data source fails, the others are still read."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any

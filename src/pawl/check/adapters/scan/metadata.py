@@ -4,8 +4,6 @@ Requesting PartialObjectMetadata omits spec, status and data, so Secret values a
 Most of the remaining data is managedFields, whose field sets are left undecoded.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import msgspec

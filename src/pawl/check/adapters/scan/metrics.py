@@ -5,8 +5,6 @@ through the load balancer. The response can be several megabytes. Metric familie
 name, so reading stops after the last family that the scan needs.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import aclosing
 

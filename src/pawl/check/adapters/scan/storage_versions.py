@@ -5,8 +5,6 @@ secrets. Keys are paged with serializable range requests, which one member serve
 Only the apiVersion at the start of each value is decoded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -13,8 +13,6 @@ Invariants:
   used within the last hour, because a caller may still be using its paths.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import secrets
@@ -206,7 +204,7 @@ class Cache:
             try:
                 entry = decode_json(path.read_bytes(), Entry)
                 used = path.stat().st_mtime
-            except (OSError, msgspec.MsgspecError):
+            except OSError, msgspec.MsgspecError:
                 continue
             listed.append(EntryUsage(path, entry, used, sum(f.size for f in entry.files.values())))
         return tuple(sorted(listed, key=lambda item: (item.used, item.entry.component)))

@@ -5,8 +5,6 @@ https://kubernetes.io/releases/download/#binaries and on the release pages of
 https://github.com/etcd-io/etcd and https://github.com/containerd/containerd.
 """
 
-from __future__ import annotations
-
 import platform
 from dataclasses import dataclass, replace
 from typing import Literal

@@ -7,8 +7,6 @@ pawl verifies each file with the first of these that is available:
   used, because an attacker who can replace the binary can replace the checksum file too.
 """
 
-from __future__ import annotations
-
 import shutil
 import tarfile
 from collections.abc import Mapping

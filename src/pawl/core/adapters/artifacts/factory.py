@@ -6,8 +6,6 @@ environment variables.
   that have the same layout as the official download sites.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass

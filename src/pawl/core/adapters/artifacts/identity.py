@@ -5,8 +5,6 @@ name. Official binaries built with Go 1.24 or later, and binaries built from mod
 release version. Older binaries record only their main package.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

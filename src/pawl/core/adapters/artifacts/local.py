@@ -6,8 +6,6 @@ format) in the same directory. This allows custom builds and releases that pawl 
 binary that is not listed there must match the upstream checksum in pawl's release data.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

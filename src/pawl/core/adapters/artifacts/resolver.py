@@ -8,8 +8,6 @@ A custom source may provide unofficial builds. They share the cache, but are ser
 source is configured.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

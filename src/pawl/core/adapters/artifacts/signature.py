@@ -12,8 +12,6 @@ Sigstore's transparency log, because both checks need that log. The sigstore lib
 used, because it requires a bundle with the log entry, which is not published with the binaries.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from importlib import resources
@@ -83,7 +81,7 @@ def _has_issued(authority: x509.Certificate, leaf: x509.Certificate) -> bool:
     """Return whether the CA issued the certificate during the CA's own validity period."""
     try:
         leaf.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature):
+    except ValueError, TypeError, InvalidSignature:
         return False
     return (
         authority.not_valid_before_utc <= leaf.not_valid_before_utc < authority.not_valid_after_utc

@@ -13,8 +13,6 @@ tests/conformance/core/adapters/artifacts/test_artifact_sources.py checks this c
   because silently trying another source would hide possible tampering.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path

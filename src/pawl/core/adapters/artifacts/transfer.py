@@ -1,14 +1,11 @@
 """Download files over HTTP with size limits, checksum verification, timeouts and retries."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import TypeVar
 
 import anyio
 import httpx2
@@ -21,7 +18,6 @@ from pawl.core.kubeconfig.http_clients import async_http_client
 from pawl.core.model.errors import ArtifactError
 from pawl.core.ports.artifacts import ArtifactProgress, Download, ProgressCallback
 
-T = TypeVar("T")
 MAX_FILE = 1 << 30
 """The maximum download size in bytes. The largest upstream archive is about 400 MB."""
 MAX_SMALL = 1 << 16
@@ -111,7 +107,7 @@ class Transfer:
             )
         return target, actual
 
-    async def _get(
+    async def _get[T](
         self, relative_path: str, receive: Callable[[httpx2.Response], Awaitable[T]]
     ) -> T:
         """Pass the response for a file to `receive`, and start again after a temporary error.

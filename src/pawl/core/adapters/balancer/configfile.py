@@ -4,8 +4,6 @@ All other lines stay as they are. The syntax is that of HAProxy's configuration 
 2.2 (quoting), 2.4 (conditional blocks) and 5.2 (server options).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

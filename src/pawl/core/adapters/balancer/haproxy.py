@@ -6,8 +6,6 @@ Changes go through the guard script, which checks the fencing epoch and sends th
 holding a single lock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Parses responses of HAProxy's runtime API (management guide, "show servers state")."""
 
-from __future__ import annotations
-
 import csv
 import io
 import re

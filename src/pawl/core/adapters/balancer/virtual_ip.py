@@ -9,8 +9,6 @@ priority 0). kube-vip releases it when its pod terminates (pkg/cluster, ReleaseO
 breaks existing connections, so the host that holds the address is upgraded last.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Sequence

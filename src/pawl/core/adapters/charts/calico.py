@@ -4,8 +4,6 @@ They must be applied before the operator's chart (projectcalico/calico v3.32.1,
 charts/tigera-operator/README.md, "All other upgrades").
 """
 
-from __future__ import annotations
-
 import dataclasses
 
 from msgspec.structs import replace

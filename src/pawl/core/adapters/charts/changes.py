@@ -1,7 +1,5 @@
 """Predicts and observes what Helm changes in the objects of a release."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 

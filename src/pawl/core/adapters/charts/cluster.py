@@ -1,7 +1,5 @@
 """Reads the cluster's APIs for Helm, and changes the objects that Helm would mishandle."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from itertools import product

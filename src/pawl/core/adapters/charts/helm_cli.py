@@ -1,7 +1,5 @@
 """Runs the Helm commands that only read: downloads, rendering and dry runs."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """Reads the objects of a Helm release, whatever their kind, and writes them in a dry run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

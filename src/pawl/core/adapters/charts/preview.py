@@ -1,7 +1,5 @@
 """Renders the planned charts of a Helm release, without changing the cluster."""
 
-from __future__ import annotations
-
 import tarfile
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Reads a packaged Helm chart, and finds the values that it no longer has."""
 
-from __future__ import annotations
-
 import re
 import tarfile
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Validates that pawl.yaml provides the SSH and etcd access that its other sections need."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

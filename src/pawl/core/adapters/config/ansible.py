@@ -5,8 +5,6 @@ https://docs.ansible.com/ansible/latest/inventory_guide/intro_inventory.html. Sc
 Jinja expressions are never run. An inventory that Ansible rejects is an error.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from collections import defaultdict

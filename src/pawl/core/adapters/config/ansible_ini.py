@@ -1,7 +1,5 @@
 """Parse the lines of an INI inventory, by the rules of the `ansible.builtin.ini` plugin."""
 
-from __future__ import annotations
-
 import ast
 import re
 import shlex
@@ -76,5 +74,5 @@ def _value(text: str) -> object:
     try:
         with warnings.catch_warnings(action="ignore"):  # such as an unknown escape sequence
             return ast.literal_eval(text)
-    except (ValueError, SyntaxError, TypeError, MemoryError, RecursionError):
+    except ValueError, SyntaxError, TypeError, MemoryError, RecursionError:
         return text

@@ -5,13 +5,13 @@ use it. A passphrase-protected key or a mismatched certificate is therefore repo
 configuration error, instead of failing later while pawl reads the cluster.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
+
+lazy import asyncssh
 
 from pawl.core import user_files
 from pawl.core.adapters.config import semantics
@@ -49,8 +49,6 @@ def _existing_files(data: Mapping[str, Any], name: str, base: Path) -> dict[str,
 
 
 def _ssh_key_problems(path: Path) -> Iterator[str]:
-    import asyncssh  # imported lazily: it would take a third of other commands' startup time
-
     try:
         asyncssh.read_private_key(path)
     except asyncssh.KeyEncryptionError:
@@ -76,8 +74,6 @@ def _passphrase_problems(path: Path) -> Iterator[str]:
 
 
 def _known_hosts_problems(path: Path) -> Iterator[str]:
-    import asyncssh
-
     try:
         asyncssh.read_known_hosts(str(path))
     except (ValueError, OSError) as error:

@@ -1,7 +1,5 @@
 """Generates an initial pawl.yaml from a kubeconfig and a host list, with TODOs for the rest."""
 
-from __future__ import annotations
-
 import csv
 import io
 import textwrap

@@ -3,8 +3,6 @@
 A deleted rule file or an expired token for the metrics server must not prolong an outage.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

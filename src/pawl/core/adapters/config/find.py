@@ -1,7 +1,5 @@
 """Locates the pawl.yaml that a command uses."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

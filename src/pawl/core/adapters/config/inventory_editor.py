@@ -4,8 +4,6 @@ Every existing definition changes in place, so Ansible's precedence rules do not
 that some hosts lack is also added to `group_vars/all`.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Sequence
 from pathlib import Path

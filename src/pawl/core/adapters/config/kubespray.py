@@ -1,7 +1,5 @@
 """Reads and updates a Kubespray inventory, and reads a checkout's checksums, without Ansible."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection

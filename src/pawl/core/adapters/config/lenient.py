@@ -3,8 +3,6 @@
 The web UI can then still read the cluster's status, and the error blocks only that cluster.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

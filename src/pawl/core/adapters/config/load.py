@@ -1,7 +1,5 @@
 """Loads pawl.yaml into a `Config`, reporting all errors together and making paths absolute."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 from typing import Any

@@ -5,8 +5,6 @@ Only commands that read or change a cluster need these checks. Planning from a s
 generating a report, listing runs and pausing a run do not.
 """
 
-from __future__ import annotations
-
 import socket
 import stat
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Derives SSH settings from an Ansible inventory."""
 
-from __future__ import annotations
-
 import getopt
 import os
 import re
@@ -191,7 +189,7 @@ def _options(arguments: str) -> tuple[list[tuple[str, str]], list[str]]:
     """Split `ssh` arguments into (option, value) pairs and positional arguments."""
     try:
         return getopt.gnu_getopt(shlex.split(arguments), _SSH)
-    except (ValueError, getopt.GetoptError):
+    except ValueError, getopt.GetoptError:
         return [], []
 
 

@@ -4,8 +4,6 @@ The journal is stored under the old name, so pawl would not find the run under t
 could start another plan on a partially upgraded cluster.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import closing, suppress
 from pathlib import Path
@@ -14,6 +12,7 @@ from pawl.core import user_files
 from pawl.core.model import replay, run_state
 from pawl.core.model.errors import ConfigError, JournalLost
 from pawl.core.model.settings.config import Config
+lazy from pawl.core.adapters.store import SqliteJournal
 
 _CLUSTER = re.compile("^cluster:", re.MULTILINE)
 
@@ -68,8 +67,6 @@ def _has_multiple_clusters(folder: Path) -> bool:
 
 def _latest_run(journal: Path) -> tuple[str, bool]:
     """Return the ID of a journal's latest run ("" if there is none) and whether it has ended."""
-    from pawl.core.adapters.store import SqliteJournal
-
     with suppress(JournalLost, OSError):
         if journal.exists():
             with closing(SqliteJournal(journal)) as opened:

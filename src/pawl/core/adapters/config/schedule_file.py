@@ -1,7 +1,5 @@
 """Reloads maintenance windows and change freezes from pawl.yaml during a run."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Generate the JSON Schema of pawl.yaml from the settings structs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -4,8 +4,6 @@ The checks run on the raw mapping, so that their errors are reported together wi
 errors. Malformed sections are skipped, because the `structure` module reports them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import posixpath

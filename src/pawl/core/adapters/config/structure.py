@@ -5,15 +5,13 @@ module walks the fields itself and uses msgspec only for leaf values. Each error
 the path of the setting, the problem and the fix.
 """
 
-from __future__ import annotations
-
 import difflib
 import math
 import re
 import types
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
-from typing import Any, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Any, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 from msgspec.structs import FieldInfo
@@ -26,7 +24,6 @@ from pawl.core.model.durations import (
 from pawl.core.model.settings.section import NODE_COUNT_FORMAT, NodeCount
 
 _AT = re.compile(r" - at `\$[^`]*`$")
-_S = TypeVar("_S", bound=msgspec.Struct)
 
 
 def problems_of(data: object, struct: type[msgspec.Struct]) -> list[str]:
@@ -36,7 +33,7 @@ def problems_of(data: object, struct: type[msgspec.Struct]) -> list[str]:
     return found
 
 
-def convert(data: object, struct: type[_S]) -> _S:
+def convert[S: msgspec.Struct](data: object, struct: type[S]) -> S:
     """Convert YAML data to a settings struct, in which all durations are in seconds.
 
     Raises:

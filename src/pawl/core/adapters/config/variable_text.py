@@ -3,8 +3,6 @@
 Only the characters of a value change, so comments, order and layout stay as they are.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

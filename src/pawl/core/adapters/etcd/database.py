@@ -5,8 +5,6 @@ the compaction revision. The file is a bbolt B+tree, little-endian on every supp
 Sources: internal/common/{page,meta,bucket}.go in etcd-io/bbolt, and server/storage/schema in etcd.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Awaitable, Callable
 

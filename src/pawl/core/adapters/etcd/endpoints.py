@@ -3,8 +3,6 @@
 pawl connects to the URL instead of the machine's address, which the certificate may omit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import Counter
@@ -24,7 +22,7 @@ async def resolve_name(name: str) -> tuple[str, ...]:
         return (name,)
     try:
         found = await asyncio.get_running_loop().getaddrinfo(name, None, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return ()
     return tuple(dict.fromkeys(str(address[0]) for *_, address in found))
 

@@ -4,12 +4,10 @@ The gateway encodes 64-bit integers as strings and omits zero values. Errors are
 responses that contain the gRPC message. Every call goes directly to one member and has a timeout.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx2
 import msgspec
@@ -31,8 +29,6 @@ from pawl.core.model.facts import compaction
 from pawl.core.model.facts.cluster import Certificate
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.settings.access import EtcdConfig
-
-S = TypeVar("S", bound=msgspec.Struct)
 
 
 class _Message(msgspec.Struct, frozen=True, kw_only=True, rename=None):
@@ -266,7 +262,7 @@ class Gateway:
         response = await self._request("GET", f"{url}/version", None, self._timeout)
         return self._decode(url, response, Versions)
 
-    async def call(
+    async def call[S: msgspec.Struct](
         self,
         url: str,
         method: str,
@@ -284,7 +280,7 @@ class Gateway:
         response = await self._request("POST", f"{url}/v3/{method}", body, timeout or self._timeout)
         return self._decode(url, response, response_type)
 
-    async def snapshot(self, url: str, timeout: float) -> AsyncGenerator[bytes, None]:
+    async def snapshot(self, url: str, timeout: float) -> AsyncGenerator[bytes]:
         """Stream a snapshot from an etcd member. `timeout` is passed to `bounded.stream_body`.
 
         The caller must close the generator (see `contextlib.aclosing`). Errors that occur while the
@@ -362,7 +358,9 @@ class Gateway:
         raise kind(f"etcd at {url} returned an error: {text}", text, response.status_code)
 
     @staticmethod
-    def _decode(url: str, response: httpx2.Response, response_type: type[S]) -> S:
+    def _decode[S: msgspec.Struct](
+        url: str, response: httpx2.Response, response_type: type[S]
+    ) -> S:
         try:
             # strict=False: the gateway's numbers are strings.
             return decode_json(response.content, response_type, strict=False)

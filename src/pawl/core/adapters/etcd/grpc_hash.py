@@ -5,8 +5,6 @@ api/etcdserverpb/rpc.proto in etcd, https://protobuf.dev/programming-guides/enco
 doc/PROTOCOL-HTTP2.md in grpc/grpc.
 """
 
-from __future__ import annotations
-
 import io
 
 PATH = "/etcdserverpb.Maintenance/HashKV"

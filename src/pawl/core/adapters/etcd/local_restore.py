@@ -1,7 +1,5 @@
 """Verifies an etcd snapshot by restoring it on the runner, for members without SSH access."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Maps etcd members to the hosts that they run on."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.adapters.etcd.gateway import MemberEntry

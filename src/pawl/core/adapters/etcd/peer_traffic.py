@@ -9,8 +9,6 @@ heartbeats under the ID 0. A follower with N working links therefore receives N 
 heartbeat bytes as it sends to one other follower.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 

@@ -1,8 +1,6 @@
 """Implements the interface for etcd maintenance: leader transfer, snapshots, hash comparison and
 downgrades."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Collection, Sequence
@@ -199,7 +197,7 @@ class GatewayEtcd:
     async def _is_healthy(self, host: HostConfig) -> bool:
         try:
             await self._gateway.read(client_url(host, self._port))
-        except (Unreachable, EtcdRefused):
+        except Unreachable, EtcdRefused:
             return False
         return True
 

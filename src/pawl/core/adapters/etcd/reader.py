@@ -1,7 +1,5 @@
 """Reads the status of each etcd member directly from its own endpoint."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Writes an etcd snapshot stream to disk and verifies that it is complete."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import itertools

@@ -5,8 +5,6 @@ therefore checks each new SSH connection before it runs any other command. The c
 machine at that address, which has no reason to confirm another node's identity.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Sequence

@@ -11,8 +11,6 @@ distinguished from a dead one. Commands that are already running keep the connec
 query does not abort a concurrent upload.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shlex

@@ -1,7 +1,5 @@
 """Reads the log of each crashing component on a host, and the times at which its files changed."""
 
-from __future__ import annotations
-
 import asyncio
 import posixpath
 from collections.abc import Collection, Mapping, Sequence

@@ -4,8 +4,6 @@ snapshot.sh redacts each of these files with several processes, one of which is 
 control plane node, that is most of the CPU time of the inspection that precedes each restart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.adapters.hosts.connection import Connections

@@ -1,8 +1,6 @@
 """Read an etcd member's settings from the manifest, systemd unit and configuration file on its
 host. The functions return None if the host has no such member, and can raise `Unreachable`."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.adapters.hosts.snapshot import EMPTY, HostSnapshot

@@ -15,8 +15,6 @@ it exits before it listens, connects or writes. Running it locally needs these p
 Hosts whose flags and files differ only in their own name and address are validated once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -14,8 +14,6 @@ different method. It disables the port (`--secure-port=0`) and uses a nonexisten
 is the error that the scheduler exits with if everything else is valid.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ The Kubernetes ports reference opens etcd's ports only to control plane nodes, a
 follow it. TLS remains end to end, and the server's certificate is verified against its usual name.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from functools import partial
@@ -51,7 +49,7 @@ class SshTunnelTransport(httpx2.AsyncBaseTransport):
             return await self._local.handle_async_request(request)
         except httpx2.ConnectTimeout as error:
             raise httpx2.ReadTimeout("") from error
-        except (httpx2.ConnectError, OSError):
+        except httpx2.ConnectError, OSError:
             if (failure := self._errors.get(target)) is None:
                 raise
         raise failure

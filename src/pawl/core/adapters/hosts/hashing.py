@@ -1,7 +1,5 @@
 """Compute SHA-256 checksums on hosts, and convert them to and from sha256sum format."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable
 

@@ -4,8 +4,6 @@ A process is considered only if systemd reports that it belongs to the component
 are never inspected: a static pod's files are read from the host paths that its manifest mounts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import posixpath
 import re

@@ -1,10 +1,7 @@
 """The inventory of hosts, from pawl.yaml, the machine groups, `etcd.endpoints` and the API."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
-from types import MappingProxyType
 
 from pawl.core.adapters.etcd.endpoints import EtcdEndpoints
 from pawl.core.model.endpoints import is_host
@@ -27,7 +24,7 @@ class Inventory:
     def __init__(
         self,
         hosts: Sequence[HostConfig],
-        groups: Mapping[str, GroupDriver] = MappingProxyType({}),
+        groups: Mapping[str, GroupDriver] = frozendict(),
         etcd: EtcdEndpoints | None = None,
     ) -> None:
         self._configured = tuple(hosts)

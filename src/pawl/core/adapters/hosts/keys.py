@@ -4,8 +4,6 @@ The files are read for each login, because certificates are renewed and rebuilt 
 to known_hosts during a run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Iterator, Sequence
@@ -55,7 +53,7 @@ class ClientKeys:
             in_agent = [key for key in in_agent if key not in held]
             try:
                 pairs = asyncssh.load_keypairs(held or [file], certlist=certificates)
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 self._locked.append(file)
                 continue
             self._offered[file] = pairs[0].get_algorithm()

@@ -1,7 +1,5 @@
 """Log in to hosts and jump hosts over SSH. Host keys are always verified."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

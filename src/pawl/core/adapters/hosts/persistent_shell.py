@@ -4,8 +4,6 @@ A run polls each host several times per second. A new SSH session starts a login
 which took 14 ms in a test cluster. A command in the persistent shell took 2 ms.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -1,7 +1,5 @@
 """Collect the state of a host and its components with one remote command per poll."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import posixpath

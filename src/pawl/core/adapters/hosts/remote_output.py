@@ -1,7 +1,5 @@
 """Reads the output of a remote command, within a size limit."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Sequence

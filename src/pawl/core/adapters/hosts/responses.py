@@ -1,7 +1,5 @@
 """Handle malformed output from a host, so that only that host is reported as unreachable."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -3,8 +3,6 @@
 `ssh -G` evaluates the configuration, so `Include`, `Match` and precedence work as they do for ssh.
 """
 
-from __future__ import annotations
-
 import asyncio
 import glob
 import os

@@ -5,14 +5,12 @@
 such a function requests with `scripts/snapshot.sh`, which redacts secrets on the host.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Literal, TypeVar
+from typing import Literal
 
 from pawl.core.adapters.hosts import scripts, unit_reader
 from pawl.core.adapters.hosts.connection import Connections
@@ -24,7 +22,6 @@ from pawl.core.formats.yaml_node import Node, size_limit_error
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.text import single_line
 
-T = TypeVar("T")
 SCRIPT = scripts.load("unit", "snapshot")
 DEFAULT_MANIFESTS = "/etc/kubernetes/manifests"
 EMPTY = Node(None, 0)
@@ -163,7 +160,7 @@ def decode(data: str) -> str:
     return base64.b64decode(data).decode("utf-8", "replace")
 
 
-async def evaluate(
+async def evaluate[T](
     connections: Connections,
     host: str,
     inspect: Callable[[HostSnapshot], T],

@@ -7,8 +7,6 @@ different pawl versions never run each other's guard. It maintains the fencing e
 lock, which makes the epoch check and the change atomic (see guard.sh).
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import math

@@ -3,8 +3,6 @@
 The password is sent on sudo's standard input, so it appears in no command line or log.
 """
 
-from __future__ import annotations
-
 import asyncio
 import getpass
 import os

@@ -1,7 +1,5 @@
 """Discover the components on a host for `pawl init`, without changing anything."""
 
-from __future__ import annotations
-
 import re
 
 import msgspec

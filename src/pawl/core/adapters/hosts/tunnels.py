@@ -5,8 +5,6 @@ command on the host relays the data. Tunnels have their own SSH connections, so 
 and do not queue behind uploads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

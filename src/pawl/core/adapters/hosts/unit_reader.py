@@ -1,19 +1,14 @@
 """Read systemd units from a host. Every script that needs a unit includes scripts/unit.sh."""
 
-from __future__ import annotations
-
 import base64
 import posixpath
 from collections import defaultdict
-from typing import TYPE_CHECKING
 
 from pawl.core.adapters.hosts import scripts
 from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.formats.host_config.units import Unit
 from pawl.core.model.errors import Unreachable
-
-if TYPE_CHECKING:
-    from pawl.core.adapters.hosts.connection import Connections
+lazy from pawl.core.adapters.hosts.connection import Connections
 
 FUNCTIONS = scripts.load("unit")
 _FIXED_SPECIFIERS = {"%": "%", "C": "/var/cache", "E": "/etc", "L": "/var/log", "S": "/var/lib"}

@@ -1,7 +1,5 @@
 """Run `etcdutl check v2store` on the data of an etcd member, which may be running."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Queries each API server directly, because the load balancer would hide which one responded."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 
@@ -135,7 +133,7 @@ async def _inflight(client: KubeClient, url: str) -> int | None:
                 elif total is not None and not line.startswith("#"):
                     await lines.aclose()
                     break
-    except (KubeRefused, Unreachable, TimeoutError):
+    except KubeRefused, Unreachable, TimeoutError:
         return None
     return None if total is None else int(total)
 

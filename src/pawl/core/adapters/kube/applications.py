@@ -1,7 +1,5 @@
 """Converts controllers, Services, EndpointSlices and APIServices for the health check."""
 
-from __future__ import annotations
-
 import sys
 import zlib
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Choose the API server for a command. Unlike pawl, Helm and kubectl try only one address."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import aclosing, suppress

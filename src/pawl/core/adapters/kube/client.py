@@ -4,19 +4,16 @@ msgspec decodes each response into structs that contain only the fields that paw
 many times faster than building full models of the objects.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from itertools import islice
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import anyio
 import anyio.lowlevel
 import httpx2
 import msgspec
 
-from pawl import __version__
 from pawl.core.adapters.bounded import (
     LineSplitter,
     read_body,
@@ -38,8 +35,8 @@ from pawl.core.kubeconfig.login import Login
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import Certificate
 from pawl.core.model.json_input import decode_json
+from pawl.core.model.pawl_version import __version__
 
-T = TypeVar("T")
 JSON = "application/json"
 PAGE_SIZE = 500
 SCAN_PAGE_BYTES = 2_000_000
@@ -144,12 +141,12 @@ class KubeClient:
         name = self._direct_server_name if is_direct else self._server_name
         return {"sni_hostname": name} if name else {}
 
-    async def get(
+    async def get[T](
         self, path: str, kind: type[T], params: Mapping[str, str] | None = None, base: str = ""
     ) -> T:
         return self._decode(path, await self.raw(path, params, base=base), kind)
 
-    async def find(self, path: str, kind: type[T], *codes: int) -> T | None:
+    async def find[T](self, path: str, kind: type[T], *codes: int) -> T | None:
         """Get an object, or return None if the API responds with 404 or one of `codes`."""
         try:
             return await self.get(path, kind)
@@ -194,7 +191,7 @@ class KubeClient:
         params: Mapping[str, str] | None = None,
         idle_timeout: float | None = None,
         on_open: Callable[[], None] = lambda: None,
-    ) -> AsyncGenerator[str, None]:
+    ) -> AsyncGenerator[str]:
         r"""Yield a response body line by line, and close the connection when the caller stops.
 
         Lines are split only at "\\n", because objects may contain other characters that Python
@@ -234,7 +231,7 @@ class KubeClient:
         """Return the API base URLs in the order in which they are tried."""
         return (self._endpoint, *self._servers())
 
-    async def list_all(
+    async def list_all[T](
         self,
         path: str,
         item: type[T],
@@ -252,7 +249,7 @@ class KubeClient:
         async for page, _ in self.paginate(path, msgspec.Raw):
             yield [bytes(o) for o in page.items or ()], page.metadata.resource_version
 
-    async def pages(
+    async def pages[T](
         self,
         path: str,
         item: type[T],
@@ -275,7 +272,7 @@ class KubeClient:
         async for page, _ in self.paginate(path, item, params, accept):
             yield page.items or ()
 
-    async def paginate(
+    async def paginate[T](
         self,
         path: str,
         item: type[T],
@@ -316,7 +313,7 @@ class KubeClient:
                 limit = SCAN_PAGE_BYTES * max(len(page.items or ()), 1) // len(body)
                 query["limit"] = str(min(max(limit, MIN_SCAN_LIMIT), MAX_SCAN_LIMIT))
 
-    async def send(
+    async def send[T](
         self,
         method: str,
         path: str,
@@ -357,7 +354,7 @@ class KubeClient:
             raise
         return True
 
-    async def update(
+    async def update[T](
         self,
         path: str,
         kind: type[T],
@@ -474,7 +471,7 @@ class KubeClient:
         raise kind(why, response.status_code, failure)
 
     @staticmethod
-    def _decode(path: str, body: bytes, kind: type[T]) -> T:
+    def _decode[T](path: str, body: bytes, kind: type[T]) -> T:
         try:
             return decode_json(body, kind)
         except msgspec.DecodeError as error:

@@ -1,7 +1,5 @@
 """Finds the cluster's CoreDNS Service, pods, image and domain."""
 
-from __future__ import annotations
-
 import re
 from ipaddress import ip_address
 from typing import NamedTuple

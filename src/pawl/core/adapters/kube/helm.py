@@ -5,8 +5,6 @@ listing full releases has crashed API servers (helm#8977). Templates and values 
 the releases in pawl.yaml, and are never logged or kept.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import gzip
@@ -15,7 +13,7 @@ import shlex
 import zlib
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 from msgspec.structs import replace
@@ -27,7 +25,6 @@ from pawl.core.model.errors import PawlError
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.kube.api_common import BriefMeta
 
-T = TypeVar("T")
 Storage = Literal["Secret", "ConfigMap"]
 STORAGES: tuple[Storage, ...] = ("Secret", "ConfigMap")
 PATHS = {"Secret": "secrets", "ConfigMap": "configmaps"}
@@ -230,7 +227,7 @@ async def fail_pending_upgrade(client: KubeClient, release: str) -> None:
             await client.done("PUT", revision.path, holder)
 
 
-def _decode(payload: str, schema: type[T], *, encoded: bool) -> T:
+def _decode[T](payload: str, schema: type[T], *, encoded: bool) -> T:
     try:
         data = base64.b64decode(payload, validate=True)
         if encoded:

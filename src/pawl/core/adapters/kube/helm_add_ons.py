@@ -1,7 +1,5 @@
 """Reads a Helm release and its workloads as one add-on."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
@@ -98,7 +96,7 @@ def _adds_nothing(deployed: helm.Release, attempt: helm.Release) -> bool:
     `helm rollback` deletes the others, and any object can own a volume."""
     try:
         return _contents(attempt) <= _contents(deployed)
-    except (StepFailed, LookupError, TypeError):  # A manifest is malformed.
+    except StepFailed, LookupError, TypeError:  # A manifest is malformed.
         return False
 
 

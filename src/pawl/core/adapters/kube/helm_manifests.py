@@ -1,7 +1,5 @@
 """Parses the YAML of Helm charts and releases."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from typing import Any

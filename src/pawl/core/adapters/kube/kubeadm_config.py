@@ -3,8 +3,6 @@
 The document is edited as a YAML node tree, so that every other value keeps its exact spelling.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import yaml

@@ -1,8 +1,6 @@
 """Manages the Kubernetes Lease that pawl uses as a cluster-wide lock, and the leader election
 Leases of control plane components."""
 
-from __future__ import annotations
-
 import math
 
 import msgspec

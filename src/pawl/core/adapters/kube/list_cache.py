@@ -10,8 +10,6 @@ large, only metadata is cached, so readers of their data must run first. For Hel
 chart is cached, so readers of their manifests must also run first.
 """
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from collections import defaultdict

@@ -5,8 +5,6 @@ component is recognized by its command line or its container name. All functions
 `Unreachable` or `KubeRefused`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -7,8 +7,6 @@ query and logs the response code. The name is in the cluster domain, so the clus
 without an upstream server.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any, NamedTuple

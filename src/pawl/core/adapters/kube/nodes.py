@@ -1,7 +1,5 @@
 """Reads Node objects. A list of 1,000 nodes has about 5 MB, so polls avoid it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 

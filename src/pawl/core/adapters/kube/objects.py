@@ -5,10 +5,7 @@ Pods, nodes, PDBs and webhooks also appear in manifests, so their structs are in
 (`api_common`).
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
-from typing import Generic, TypeVar
 
 import msgspec
 from msgspec import field
@@ -25,8 +22,6 @@ from pawl.core.model.kube.api_common import (
 from pawl.core.model.kube.api_objects import ObjectRef, StrategyPart
 from pawl.core.model.kube.quantity import parse
 from pawl.core.model.text import single_line
-
-T = TypeVar("T")
 
 
 class Cause(ApiStruct, frozen=True, kw_only=True):
@@ -91,14 +86,14 @@ class Failure(ApiStruct, frozen=True, kw_only=True):
         force_setattr(self, "message", single_line(self.message))
 
 
-class Page(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
+class Page[T](msgspec.Struct, frozen=True, kw_only=True):
     """One page of a Kubernetes list. An empty metadata-only list has `items: null`."""
 
     items: tuple[T, ...] | None
     metadata: ListMeta = ListMeta()
 
 
-class ScanPage(Page[T], frozen=True, kw_only=True):
+class ScanPage[T](Page[T], frozen=True, kw_only=True):
     """One page of a list from any API. An aggregated API may omit `items` from an empty list."""
 
     items: tuple[T, ...] | None = None

@@ -6,8 +6,6 @@ webhook's Service or an annotation. pawl has administrator access, so
 API server call a pod.
 """
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 from pawl.core.adapters.kube.client import KubeRefused

@@ -1,7 +1,5 @@
 """Checks that a node can create the containers of a pod, with a copy from `pod_copy`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from contextlib import suppress

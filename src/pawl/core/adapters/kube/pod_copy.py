@@ -7,8 +7,6 @@ would block the others. The copy has none of the original's labels or owners, so
 controller or operator selects it.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Runs the pods of the pod network check through the Kubernetes API. Implements `PodNetwork`."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 from contextlib import suppress
@@ -146,7 +144,7 @@ class ApiPodNetwork:
             is_last = anyio.current_time() >= deadline
             try:
                 log = await self._client.raw(f"{path}/log", {"container": "check"})
-            except (KubeRefused, Unreachable):
+            except KubeRefused, Unreachable:
                 if is_last:
                     raise
             else:

@@ -1,7 +1,5 @@
 """Converts API pods and nodes to the structs that are used for draining nodes."""
 
-from __future__ import annotations
-
 import sys
 
 from pawl.core.formats.workloads.collector import DO_NOT_EVICT_ANNOTATIONS

@@ -1,8 +1,6 @@
 """Implements the `Kube` interface, which cordons and taints nodes and evicts pods. All operations
 are idempotent."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Sequence
@@ -282,7 +280,7 @@ class ApiKube:
             used = await self._client.list_all(
                 f"/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods", PodMetrics
             )
-        except (KubeRefused, Unreachable):  # the metrics server is missing or being moved
+        except KubeRefused, Unreachable:  # the metrics server is missing or being moved
             return {}
         pods = await self._client.list_all(namespaced_path(namespace, "Pod"), MovingPod)
         limits = {p.metadata.name: cpu for p in pods if (cpu := _cpu_limit_millicores(p))}

@@ -1,13 +1,11 @@
 """Reads nodes, pods, PDBs, workloads and Lease holders from the Kubernetes API."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Collection, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 
@@ -33,7 +31,6 @@ from pawl.core.model.version import parse_reported_version
 from pawl.core.ports.lease import LEASES
 from pawl.core.ports.shared_call import SharedCall
 
-T = TypeVar("T")
 WORKLOAD_KINDS = ("Deployment", "StatefulSet", "DaemonSet")
 MAX_CONCURRENT_NODE_LISTS = 3
 """Limits the load on the API server when many steps poll the nodes. A limit above 1 keeps one slow
@@ -68,14 +65,14 @@ class KubeFacts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SourceReader(Protocol):
-    async def __call__(self, source: str, work: Awaitable[T], empty: T) -> T: ...
+    async def __call__[T](self, source: str, work: Awaitable[T], empty: T) -> T: ...
 
 
 def source_reader(unread: list[Unread]) -> SourceReader:
     """Return a wrapper that awaits one query of the cluster. If the query fails, the wrapper
     appends the error to the list `unread` and returns an empty value."""
 
-    async def read_source(source: str, work: Awaitable[T], empty: T) -> T:
+    async def read_source[T](source: str, work: Awaitable[T], empty: T) -> T:
         try:
             return await work
         except PawlError as error:

@@ -1,8 +1,6 @@
 """Reads the state of a workload's pods. The pods are listed, because the workload's own status can
 be out of date."""
 
-from __future__ import annotations
-
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.paths import namespaced_path, object_path
 from pawl.core.adapters.kube.pods import workload_of

@@ -4,8 +4,6 @@ Deployments compare their templates by meaning, and DaemonSets also accept a pod
 generation, so neither is affected.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reads the images and rollout status of a Deployment, DaemonSet or StatefulSet."""
 
-from __future__ import annotations
-
 from msgspec import UNSET
 
 from pawl.core.adapters.kube.objects import WorkloadObject, WorkloadSpec

@@ -1,7 +1,5 @@
 """Reads the resources of the installed storage systems (`STORAGE_RESOURCES`)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

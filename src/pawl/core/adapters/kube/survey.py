@@ -1,7 +1,5 @@
 """Discovers the nodes, API servers and control plane endpoint of a cluster without a pawl.yaml."""
 
-from __future__ import annotations
-
 from pawl.core.adapters.kube.apiserver import advertised_api_servers
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.port import ApiKube

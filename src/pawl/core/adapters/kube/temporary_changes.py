@@ -5,8 +5,6 @@ Each change and the labels that record it are applied in one patch. The patch ha
 precondition, so a concurrent update is never recorded as the original value.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from pawl.core.adapters.kube.client import KubeClient

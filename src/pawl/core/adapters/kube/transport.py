@@ -1,7 +1,5 @@
 """An HTTP transport that applies a kubeconfig's credentials, TLS settings and proxy."""
 
-from __future__ import annotations
-
 import httpx2
 from socksio import SOCKSError
 

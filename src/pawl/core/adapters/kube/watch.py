@@ -9,8 +9,6 @@ kinds in `REPORTED_KINDS` are also passed to a callback. A connection is conside
 after `IDLE_TIMEOUT_SECONDS` seconds without data.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

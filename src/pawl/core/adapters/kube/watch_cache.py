@@ -12,8 +12,6 @@ Objects are stored as compressed raw JSON, because each reader decodes different
 of 7 kB each take 5 MB (bench/drain_api_load.py).
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator, Mapping
 

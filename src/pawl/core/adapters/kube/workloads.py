@@ -4,8 +4,6 @@ A kind that cannot be read is reported as unavailable and does not affect the ot
 Flux kinds are skipped if the cluster does not serve them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Iterator
 from typing import Any

@@ -1,8 +1,6 @@
 """Read the configuration that kubeadm needs from the Kubernetes API, and make the changes that
 accompany its phases."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pawl.core.adapters.kube import kubeadm_config

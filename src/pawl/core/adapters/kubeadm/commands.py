@@ -1,7 +1,5 @@
 """Build the command lines and input files for each kubeadm version. Nothing here does I/O."""
 
-from __future__ import annotations
-
 import json
 import re
 import textwrap

@@ -4,8 +4,6 @@ kubeadm drops comments and the flags that it cannot parse, and can clear the CRI
 intended change is to move that socket from a flag to the configuration file (KEP-4656).
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Reads and writes the objects that kubeadm manages, and saves them on a host for a rollback."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

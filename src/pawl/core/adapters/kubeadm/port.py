@@ -1,7 +1,5 @@
 """Runs kubeadm commands on the hosts of a real cluster. Implements the `Kubeadm` interface."""
 
-from __future__ import annotations
-
 import base64
 import posixpath
 from collections.abc import Sequence

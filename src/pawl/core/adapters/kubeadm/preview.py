@@ -1,7 +1,5 @@
 """Computes what the steps of a plan do to kubeadm's objects, without changing them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Lets kubeadm print its objects in a dry run, which needs no cluster and changes nothing."""
 
-from __future__ import annotations
-
 import base64
 import posixpath
 import re
@@ -193,7 +191,7 @@ def sandbox_directory(files: Mapping[str, str]) -> Iterator[str]:
     temporary = tempfile.TemporaryDirectory(prefix="pawl-kubeadm-")
     with deleted_if_killed(Path(temporary.name)), temporary as directory:
         for name, text in files.items():
-            Path(directory, name).write_text(text, encoding="utf-8")
+            Path(directory, name).write_text(text)
         confine.chown_to_sandbox_user(directory)
         yield directory
 

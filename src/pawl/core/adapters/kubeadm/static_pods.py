@@ -1,7 +1,5 @@
 """Generate a control plane node's static pods with a local kubeadm binary, in a sandbox."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pawl.core.adapters.hosts.runtimes.manifest import Manifest
@@ -43,5 +41,5 @@ def _read(directory: Path, component: str, errors: str) -> GeneratedPod:
         lines = [line for line in errors.splitlines() if not line.startswith("To see")]
         cause = single_line(lines[-1])[:300] if lines else "it wrote no manifest"
         raise Unreachable(f"a dry run of kubeadm failed: {cause}")
-    manifest = Manifest(file.read_text("utf-8"), component)
+    manifest = Manifest(file.read_text(), component)
     return GeneratedPod(component=component, image=manifest.image, flags=manifest.flags)

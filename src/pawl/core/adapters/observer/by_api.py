@@ -1,7 +1,5 @@
 """Reads the cluster state with only a kubeconfig, without SSH or etcd access."""
 
-from __future__ import annotations
-
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.objects import VersionInfo
 from pawl.core.adapters.kube.reader import KubeReader

@@ -5,8 +5,6 @@ is the holder of the component's Lease. The holder identity is "<hostname>_<uuid
 election), and the hostname is usually the node name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from pawl.core.model.actions.controllers import CONTROLLERS

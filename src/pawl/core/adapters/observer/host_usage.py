@@ -1,8 +1,6 @@
 """Reads the component configuration of all hosts: over SSH if possible, and otherwise from mirror
 pods and the kubelet's /configz endpoint."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

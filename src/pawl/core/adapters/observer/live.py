@@ -4,15 +4,11 @@ Implements the `Observer` interface.
 A source that fails is recorded in `unread` and does not affect the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from types import MappingProxyType
-from typing import TypeVar
 
 import msgspec
 
@@ -58,7 +54,6 @@ from pawl.core.ports.observer import ALL_PARTS, Sample, StatePart
 from pawl.core.ports.refresh import Reading, refresh, with_missing_nodes_error, with_proxy_versions
 from pawl.core.ports.shared_call import SharedCall
 
-T = TypeVar("T")
 HOST_TIMEOUT_FACTOR = 6
 """The timeout for reading one host, as a multiple of `timeouts.ssh`.
 
@@ -345,7 +340,7 @@ class LiveObserver:
         self,
         hosts: Iterable[HostConfig],
         failures: list[Unread],
-        known: Mapping[str, Host] = MappingProxyType({}),
+        known: Mapping[str, Host] = frozendict(),
         *,
         full: bool = False,
     ) -> tuple[Host, ...]:
@@ -414,7 +409,7 @@ class LiveObserver:
         failures.extend(unread)
         return tuple(msgspec.structs.replace(server, host=h.name) for h in servers)
 
-    async def _read_source(
+    async def _read_source[T](
         self,
         source: str,
         work: Awaitable[T],
@@ -449,7 +444,7 @@ def _due_hosts(
     ]
 
 
-async def _unchanged(value: T) -> T:
+async def _unchanged[T](value: T) -> T:
     return value
 
 

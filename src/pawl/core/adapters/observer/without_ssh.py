@@ -1,7 +1,5 @@
 """Finds and observes hosts through the Kubernetes API, for hosts that pawl cannot log in to."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Sequence
 

@@ -9,8 +9,6 @@ The lifecycle is defined in controllers/common of github.com/chaos-mesh/chaos-me
 - `spec.duration` counts from the creation of the experiment, not from the injection.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import re

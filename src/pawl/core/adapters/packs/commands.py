@@ -1,7 +1,5 @@
 """Run a verification check's command without a shell, in its own process group."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

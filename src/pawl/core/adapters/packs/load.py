@@ -1,7 +1,5 @@
 """Load and validate a verification pack, which is a YAML file of user-defined checks."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from pawl.core.adapters.config import structure

@@ -4,8 +4,6 @@ Alertmanager keeps a silence's ID if only the end time of an active silence chan
 update creates a new ID.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

@@ -4,8 +4,6 @@ The token or password is read from its file for every request, because it can be
 runs. It is never sent over plain HTTP, except to a loopback address.
 """
 
-from __future__ import annotations
-
 import base64
 import ssl
 import time

@@ -4,8 +4,6 @@ kubernetes-mixin is often deployed as PrometheusRule objects. Recording rules ar
 the server evaluates them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path

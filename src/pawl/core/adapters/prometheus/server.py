@@ -10,8 +10,6 @@ the requested time and shifts both ends of a range of 50 or more points (Victori
 and 563).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NoReturn
 

@@ -1,7 +1,5 @@
 """Decode the JSON text of journal entries, independently of the database that stores them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import get_args

@@ -6,8 +6,6 @@ holder, so the new process can take over its Kubernetes Lease without waiting fo
 expire.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from pathlib import Path
@@ -66,7 +64,7 @@ class FileLock:
         the lock."""
         try:
             return decode_json(self.path.read_bytes(), LockRecord)
-        except (msgspec.DecodeError, OSError):
+        except msgspec.DecodeError, OSError:
             return LockRecord()
 
     def is_held_in_database(self) -> bool:

@@ -1,8 +1,6 @@
 """Track which upgrade plans were created on this machine, using a directory with one empty file per
 plan."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

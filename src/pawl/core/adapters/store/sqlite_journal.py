@@ -10,8 +10,6 @@ readers. Triggers reject UPDATE and DELETE, so that a stray statement cannot rew
 features of SQLite 3.40 and earlier are used, because stable server distributions ship that version.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shlex
@@ -27,7 +25,7 @@ import msgspec
 from pawl.core.adapters.store import entries
 from pawl.core.adapters.store.entries import validate_digest
 from pawl.core.model.errors import JOURNAL_FAILURE_ADVICE, JournalLost
-from pawl.core.model.events import AnyEvent, E, of_type
+from pawl.core.model.events import AnyEvent, Event, of_type
 from pawl.core.model.plan import Plan, stored_form
 from pawl.core.model.redaction import redact_messages
 from pawl.core.ports.journal import PREPARATION
@@ -133,7 +131,7 @@ class SqliteJournal:
             rows = self._db.execute(_RUNS_QUERY).fetchall()
         return tuple(run for (run,) in rows if run != PREPARATION)
 
-    def find(self, kind: type[E]) -> list[E]:
+    def find[E: Event](self, kind: type[E]) -> list[E]:
         with self._translate_errors("read"):
             rows = self._db.execute(
                 "SELECT id, body FROM events WHERE body LIKE ? ORDER BY id",

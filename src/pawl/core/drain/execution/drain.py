@@ -12,8 +12,6 @@ mirror pods stay on the node, and Jobs run to completion. Temporary changes to P
 Each iteration reads the cluster, acts, and sleeps until a relevant watch event arrives.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -96,7 +94,7 @@ async def drain(ctx: Context, node: str, order: DrainOrder, *, node_returns: boo
     node_drain = _Drain(ctx, node, order, node_returns)
     try:
         await node_drain.run()
-    except (Temporary, Unreachable):
+    except Temporary, Unreachable:
         raise  # The step is retried and continues from the current state.
     except StepFailed:
         await node_drain.changes.end()

@@ -1,7 +1,5 @@
 """Messages that explain why a drain is waiting or has timed out."""
 
-from __future__ import annotations
-
 from pawl.core.drain.execution.drain_order import DrainOrder
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION
 from pawl.core.model.errors import StepFailed

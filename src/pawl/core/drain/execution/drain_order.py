@@ -7,8 +7,6 @@ If a resource list cannot be read and the plan has a waiver for that, pods are e
 particular order. The journal records every method that differs from the approved plan.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from functools import partial

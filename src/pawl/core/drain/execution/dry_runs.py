@@ -3,8 +3,6 @@
 Only the API server knows what its webhooks, policies and disruption controller will respond.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import anyio

@@ -1,7 +1,5 @@
 """The condition for evicting or restarting the pods of a node."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import anyio

@@ -4,8 +4,6 @@ A removed marker is restored once. If it is removed again, another person or too
 pawl, and the run pauses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from pawl.core.engine.context import HOSTS_ONLY, Context

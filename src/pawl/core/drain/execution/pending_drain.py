@@ -1,7 +1,5 @@
 """The input of the checks before a drain (`pawl.core.steps.drain_checks`)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ fail until the operator has labeled the new primary, so moving the operator prol
 API does not link a database to its operator, so all operators wait.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from pawl.core.drain.execution.pending_drain import PendingDrain

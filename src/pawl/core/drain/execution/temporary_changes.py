@@ -5,8 +5,6 @@ resumed run can find it. A change is reverted when the node is drained, the step
 aborted. If the marker has lost the original value, pawl stops the run instead of guessing.
 """
 
-from __future__ import annotations
-
 from pawl.core.drain.execution.drain_order import WorkloadDrain
 from pawl.core.engine import ownership
 from pawl.core.engine.context import Context

@@ -7,8 +7,6 @@ A dependency must stay Ready for `policy.pace.settle` before its clients move, r
 many tiers are between them. That time runs while other workloads of the same tier are moving.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from pawl.core.drain.execution.drain_messages import format_readiness

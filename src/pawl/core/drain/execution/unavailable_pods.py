@@ -4,8 +4,6 @@ A replacement pod that fits on no other node stays Pending until the drained nod
 step records such workloads in the journal, and waits for them after the uncordon.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.drain.execution.drain_messages import format_readiness

@@ -6,8 +6,6 @@ moves last so that it can observe the other moves. Roles are recognized by a lab
 in an image name, so Tempo counts as monitoring and Temporal does not.
 """
 
-from __future__ import annotations
-
 import enum
 import re
 from collections.abc import Iterable, Sequence

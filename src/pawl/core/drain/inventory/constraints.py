@@ -1,8 +1,6 @@
 """The methods for moving a workload's pods off a node, and the cluster objects that constrain the
 choice of method."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Literal
 

@@ -5,8 +5,6 @@ by minutes. The state of a DaemonSet on other nodes shows whether the node or th
 fault.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from pawl.core.drain.inventory.node_filters import DAEMON_TOLERATIONS, node_mismatch

@@ -14,8 +14,6 @@ Each edge lists all its evidence, with a strength from 1 to 100:
         store.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Checks a pod's node selector, node affinity and tolerations against a node."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.model.kube.facts import Node, PodShape, Toleration

@@ -11,8 +11,6 @@ result, a PDB never allows a disruption in these cases:
   or DaemonSet. This also blocks all other pods that the PDB selects.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Literal

@@ -4,8 +4,6 @@ Some operators deny an eviction until the node is cordoned or empty, or until a 
 them move the pod. No test can show that without a drain, so pawl checks the operator's health.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.core.drain.inventory.classify import operator_of

@@ -3,8 +3,6 @@
 Each obstacle records whether it would block `kubectl drain` forever, and how the plan resolves it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from pawl.core.drain.inventory.classify import (

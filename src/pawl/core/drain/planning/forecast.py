@@ -8,11 +8,8 @@ added first and all old nodes are cordoned. In an in-place upgrade each node is 
 afterward, so pods that fit nowhere else wait for it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -51,9 +48,7 @@ from pawl.core.model.settings.hooks import HookConfig
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.model.version_table import UNHEALTHY_EVICTION_SINCE, WIDE_NODE_SKEW_SINCE
-
-if TYPE_CHECKING:
-    from pawl.core.model.plan import Target
+lazy from pawl.core.model.plan import Target
 
 NODE_PORT_CONTROLLER = "aws-load-balancer-controller"
 """The image of a controller that also sends the traffic of Ingresses to NodePort Services."""

@@ -4,8 +4,6 @@ The search starts from the volumes, because data outlives its pods: a StatefulSe
 zero, and a hibernated database has only a claim.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 

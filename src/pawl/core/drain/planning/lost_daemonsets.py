@@ -1,7 +1,5 @@
 """Predicts the DaemonSets that will not select the successor of a deleted node."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace

@@ -8,8 +8,6 @@ decide         The pod does not move without a manual decision.
 stay           The pod stays on its node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.drain.inventory.classify import (

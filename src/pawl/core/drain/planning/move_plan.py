@@ -1,8 +1,6 @@
 """The data types of the plan for moving pods off drained nodes: workloads, pod moves, groups of
 nodes that are drained together (waves), and problems that affect a drain."""
 
-from __future__ import annotations
-
 from pawl.core.drain.inventory.classify import WorkloadClass
 from pawl.core.drain.inventory.constraints import Method
 from pawl.core.drain.inventory.dependency_graph import DependencyGraph

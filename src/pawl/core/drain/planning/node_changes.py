@@ -3,8 +3,6 @@
 The predecessor of a node that was upgraded in place is the same node before its drain.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from msgspec.structs import replace

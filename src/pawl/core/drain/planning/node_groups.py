@@ -5,8 +5,6 @@ such nodes at once would take down several replicas. It could also deadlock, wit
 for a PodDisruptionBudget (PDB) that a Pending pod from the other node has exhausted.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from functools import cache

@@ -5,8 +5,6 @@ afterward. Other blockers need manual action before the upgrade. pawl never forc
 a timeout.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec.structs import force_setattr, replace

@@ -1,8 +1,6 @@
 """Formats the plan for moving pods off drained nodes as text or JSON, for
 `pawl check workloads`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan

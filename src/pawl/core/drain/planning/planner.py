@@ -4,8 +4,6 @@ All old nodes are cordoned before the first move, so each pod moves exactly once
 are replaced at a time, pods move in waves, and the dependency order applies within each wave.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

@@ -6,8 +6,6 @@
 The startup time is the lower quartile of the startup times of the workload's current pods.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.drain.inventory.constraints import Method

@@ -1,7 +1,5 @@
 """Finds the replicas of storage systems that are unhealthy, or are lost when nodes are deleted."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 

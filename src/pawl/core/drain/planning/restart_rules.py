@@ -4,8 +4,6 @@ The rounding of maxSurge and maxUnavailable follows the Deployment controller (k
 pkg/controller/deployment/util, `ResolveFenceposts`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.drain.inventory.classify import operator_of

@@ -1,7 +1,5 @@
 """Describes which nodes are drained, which nodes replace them, and how many at a time."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection, Sequence
 

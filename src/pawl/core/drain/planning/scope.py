@@ -1,8 +1,6 @@
 """Groups the pods that must move by workload and by wave (a group of nodes that are drained
 together), as input for planning their moves."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from copy import copy

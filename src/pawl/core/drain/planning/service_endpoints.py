@@ -1,7 +1,5 @@
 """Finds the pods that serve each Service, and the drains that can leave a Service without any."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Predicts the effect of the limits that concurrent drains share, for the plan's estimate."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 
 from pawl.core.drain.planning.move_plan import MovePlan

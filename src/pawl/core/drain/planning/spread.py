@@ -3,8 +3,6 @@
 The node that is drained last returns empty, and Kubernetes never moves a pod back.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence

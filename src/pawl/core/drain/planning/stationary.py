@@ -3,8 +3,6 @@
 A reboot, a containerd upgrade or the deletion of a machine stops those pods without an eviction.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import NamedTuple
 

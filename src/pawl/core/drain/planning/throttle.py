@@ -7,8 +7,6 @@ with few slow pods. A batch has as many pods as the current limit.
 Separate limits apply to the reconnecting clients of each dependency.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 

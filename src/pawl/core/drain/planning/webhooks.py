@@ -4,8 +4,6 @@ See https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission
 "Matching requests".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from pawl.core.drain.planning.obstacles import Obstacle

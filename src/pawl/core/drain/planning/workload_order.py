@@ -4,8 +4,6 @@ Workloads in a dependency cycle share a tier. Within a cycle, the weakest depend
 until the rest can be sorted, so that order is best effort.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 

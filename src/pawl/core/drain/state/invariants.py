@@ -11,8 +11,6 @@ A pause lets operations in progress reach a safe point and starts no new ones. T
 if pawl did not cause the violation, to avoid adding a second disruption.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection
 

@@ -1,8 +1,6 @@
 """State that all node drains of a run share: a cache of watched objects, the limit on concurrent
 pod starts, and safety checks."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

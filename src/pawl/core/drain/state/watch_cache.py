@@ -4,8 +4,6 @@ A task subscribes to relevant events, queries the cluster, and sleeps until an e
 only trigger a new query, so a late or duplicate event does no harm.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ setting.
 Only the files that a component's own flags reference (`FILES`) are inspected.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 

@@ -1,7 +1,5 @@
 """Locate the flag, feature gate, plugin or field that a component's error message refers to."""
 
-from __future__ import annotations
-
 import re
 
 from pawl.core.model.facts.host_config import HostUse

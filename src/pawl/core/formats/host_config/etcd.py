@@ -1,7 +1,5 @@
 """Resolve an etcd member's settings from its static pod manifest or its systemd unit."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ pawl relies only on the manifest, which the node's administrator controls. It ne
 running container, whose name and file system are controlled by the user who started it.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Mapping
 

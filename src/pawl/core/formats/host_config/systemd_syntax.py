@@ -3,8 +3,6 @@
 The rules are from systemd.syntax(7) and from "EnvironmentFile=" in systemd.exec(5).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

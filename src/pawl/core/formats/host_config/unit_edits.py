@@ -4,8 +4,6 @@ Each flag is edited in the file that defines it, and all other text is preserved
 overrides ExecStart would be simpler, but it would hide the operator's later changes to the unit.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ in order, an empty `ExecStart=` resets the command, `$NAME` as a separate argume
 whitespace, `${NAME}` is not, and the last assignment to a variable wins.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect
 from collections.abc import Iterator, Mapping, Sequence

@@ -6,8 +6,6 @@ before their pods. This module handles the data that spans several objects: owne
 shapes and replica counts.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 from typing import Any

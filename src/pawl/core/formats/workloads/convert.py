@@ -1,7 +1,5 @@
 """Converts individual Kubernetes API objects to the structs of the workload snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Extracts scheduling properties, resource requests and references from a pod spec."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from pawl.core.model.kube.api_common import NodeTermPart

@@ -11,8 +11,6 @@ There are three kinds of reference, from strong to weak:
 - word: the short name under any other key, where it could also be the name of a driver.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator

@@ -7,8 +7,6 @@ libopenstorage/operator. The Ceph conditions are from
 https://docs.ceph.com/en/latest/rados/operations/health-checks/.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 

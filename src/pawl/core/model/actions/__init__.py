@@ -7,8 +7,6 @@ unknown tag, and the error gives its path.
 Versions are exact releases ("1.37.0"), and minor versions are written as "1.36".
 """
 
-from __future__ import annotations
-
 from typing import get_args
 
 from pawl.core.model.actions.action import Action

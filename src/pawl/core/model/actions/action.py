@@ -8,8 +8,6 @@ later step never makes an earlier one incomplete, so an upgrade to 1.37.0 is sti
 `during` and `after` only predict the state. pawl observes the cluster again after every real step.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 import msgspec

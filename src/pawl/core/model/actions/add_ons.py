@@ -1,7 +1,5 @@
 """Actions that upgrade add-ons: kubeadm's kube-proxy and CoreDNS, and those in pawl.yaml."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Annotated, Literal
 

@@ -1,7 +1,5 @@
 """Actions that change the binary or the emulated version of one API server."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import UNSET, UnsetType

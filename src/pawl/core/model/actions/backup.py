@@ -1,7 +1,5 @@
 """The action that takes an etcd snapshot."""
 
-from __future__ import annotations
-
 from pawl.core.model.actions.action import Action
 from pawl.core.model.names import Name
 

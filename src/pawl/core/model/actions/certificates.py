@@ -1,7 +1,5 @@
 """The action that renews kubeadm-managed certificates."""
 
-from __future__ import annotations
-
 from pawl.core.model.actions.action import Action
 from pawl.core.model.facts import certificates, edits
 from pawl.core.model.facts.cluster import ClusterState

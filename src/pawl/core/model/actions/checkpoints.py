@@ -1,7 +1,5 @@
 """Actions that change nothing: preflight, soak, point of no return and final verification."""
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.model.actions.action import Action

@@ -1,7 +1,5 @@
 """The change of containerd's version, which is part of a node step and never a step of its own."""
 
-from __future__ import annotations
-
 from pawl.core.model.actions.action import Action, ComponentAction
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState

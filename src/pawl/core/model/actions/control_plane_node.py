@@ -1,7 +1,5 @@
 """The action that upgrades a kubeadm control plane node's kubelet and static pods together."""
 
-from __future__ import annotations
-
 from functools import reduce
 
 from pawl.core.model.actions.action import Action, all_of

@@ -1,7 +1,5 @@
 """Actions that upgrade a controller or kube-proxy on one host. They need no drain."""
 
-from __future__ import annotations
-
 from pawl.core.model.actions.action import ComponentAction, all_of
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState

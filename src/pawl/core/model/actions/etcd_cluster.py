@@ -1,7 +1,5 @@
 """Actions on the etcd cluster as a whole: leadership transfer, convergence and downgrade."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.model.actions.action import Action

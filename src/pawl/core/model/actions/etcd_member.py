@@ -1,7 +1,5 @@
 """Actions that upgrade one etcd member in place."""
 
-from __future__ import annotations
-
 from pawl.core.model.actions.action import ComponentAction, all_of
 from pawl.core.model.actions.etcd_cluster import storage_version_of
 from pawl.core.model.facts import edits, etcd_flags, stacked

@@ -1,7 +1,5 @@
 """Actions that upgrade a machine group: publish its template, replace its machines, verify it."""
 
-from __future__ import annotations
-
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 

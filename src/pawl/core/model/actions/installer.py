@@ -1,7 +1,5 @@
 """Actions that keep the cluster manageable by kubeadm, the package manager and Kubespray."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, field

@@ -1,7 +1,5 @@
 """Actions for kubeadm clusters: pulling images and updating kubeadm's configuration."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.model.actions.action import Action, host_components

@@ -1,7 +1,5 @@
 """The work that pawl does on a drained node in addition to a kubelet upgrade."""
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.model.facts import edits

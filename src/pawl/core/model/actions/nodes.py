@@ -1,7 +1,5 @@
 """Actions that upgrade nodes in place."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from pawl.core.model.actions.action import (

@@ -1,7 +1,5 @@
 """The actions that repair a control plane component or a kubelet that is down."""
 
-from __future__ import annotations
-
 from pawl.core.model.actions.action import ComponentAction
 from pawl.core.model.actions.api_server import UpgradeApiServer
 from pawl.core.model.actions.controllers import UpgradeController

@@ -1,7 +1,5 @@
 """The action that spreads replicas again after the drains."""
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.model.actions.action import Action

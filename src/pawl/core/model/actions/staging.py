@@ -1,7 +1,5 @@
 """The action that stages binaries on a host."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from pawl.core.model.actions.action import Action, host_components

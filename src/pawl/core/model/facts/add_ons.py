@@ -1,7 +1,5 @@
 """Add-ons that an upgrade changes: kubeadm's kube-proxy and CoreDNS, and those of pawl.yaml."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Literal
 

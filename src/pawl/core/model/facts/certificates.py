@@ -5,8 +5,6 @@ kubeadm renews the certificates that it has signed, but no CA
 etcd, and those whose CA key is not on the host.
 """
 
-from __future__ import annotations
-
 import posixpath
 import shlex
 

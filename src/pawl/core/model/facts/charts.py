@@ -1,7 +1,5 @@
 """The Helm charts that a plan installs, and the results of rendering them in advance."""
 
-from __future__ import annotations
-
 from pawl.core.model.facts.fact import Fact
 
 

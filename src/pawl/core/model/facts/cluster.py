@@ -6,8 +6,6 @@ them, without a leading "v"; use `pawl.core.model.version` to compare them. Time
 time, sizes are in bytes and durations are in seconds.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec.structs import force_setattr, replace

@@ -7,8 +7,6 @@ at that revision is served from the cache. At any other revision, the member blo
 hashes its data, which takes 0.1 to 0.6 s for 250 MB (measured).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 REVISION_METRIC = "etcd_debugging_mvcc_compact_revision"

@@ -3,10 +3,7 @@
 Actions use them to predict the state during and after a step.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
-from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -14,8 +11,6 @@ from msgspec.structs import replace
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.indexed import indexed
-
-F = TypeVar("F", bound=Struct)
 
 
 def member(state: ClusterState, host: str, **changes: object) -> ClusterState:
@@ -48,7 +43,9 @@ def controller(state: ClusterState, component: str, host: str, **changes: object
     )
 
 
-def _with(changes: dict[str, object], facts: tuple[F, ...], key: str, value: str) -> tuple[F, ...]:
+def _with[F: Struct](
+    changes: dict[str, object], facts: tuple[F, ...], key: str, value: str
+) -> tuple[F, ...]:
     """Return a copy of the items in which the field values in `changes` are applied to each item
     whose field `key` equals `value`."""
     return tuple(replace(f, **changes) if getattr(f, key) == value else f for f in facts)

@@ -1,7 +1,5 @@
 """A component's effective minor version: the emulated one if set, otherwise its own (KEP-4330)."""
 
-from __future__ import annotations
-
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller
 from pawl.core.model.version import Minor, minor_of

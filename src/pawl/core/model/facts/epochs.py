@@ -7,8 +7,6 @@ trusted beyond that: anyone who can write its epoch file could otherwise exhaust
 permanently.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 RANDOM_RANGE = 1 << 16

@@ -6,8 +6,6 @@ old flags. kubeadm before 1.34 sets two of them. The tables come from the deprec
 against the real binaries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from pawl.core.model.facts.cluster import EtcdMember, Installed

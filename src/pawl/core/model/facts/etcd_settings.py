@@ -7,8 +7,6 @@ etcd's precedence (server/etcdmain/config.go, `parse`; pkg/flags/flag.go, `SetFl
   A setting that is given both ways is a fatal error.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

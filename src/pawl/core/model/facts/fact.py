@@ -1,7 +1,5 @@
 """The base class of observed data."""
 
-from __future__ import annotations
-
 import msgspec
 
 

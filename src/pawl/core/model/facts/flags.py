@@ -4,8 +4,6 @@ Two lists are equivalent if each flag has the same value, in any order. Go's fla
 b`, `--a b` and `--a=b` the same; pawl always writes `--a=b`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The observed state of machine groups: sets of machines that are created from one template."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from pawl.core.model.facts.fact import Fact

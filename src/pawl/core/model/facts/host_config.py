@@ -5,8 +5,6 @@ configuration, only the exec plugin API version of a kubeconfig, and only those 
 variables that change a component's behavior (`KUBE_…`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Literal

@@ -1,7 +1,5 @@
 """Parse container image references and derive the reference for another version."""
 
-from __future__ import annotations
-
 import re
 
 from pawl.core.model.errors import StepFailed

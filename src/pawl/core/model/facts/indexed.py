@@ -4,21 +4,17 @@ pawl looks up or changes a few nodes for every step. With linear searches, the c
 run would grow with the square of the number of nodes (bench/scale.py).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable
 from itertools import compress
 from operator import attrgetter, ne
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import asdict, force_setattr, replace
 
-F = TypeVar("F", bound=Struct)
 
-
-class Indexed(tuple[F, ...]):
+class Indexed[F: Struct](tuple[F, ...]):
     """A tuple of immutable structs that builds each index on first use.
 
     It is equal to a plain tuple of the same items, and has the same JSON encoding.
@@ -89,9 +85,9 @@ def indexed(owner: Struct, field: str) -> Indexed[Any]:
     return items
 
 
-def differences(old: Collection[F], new: Collection[F]) -> list[F]:
+def differences[F: Struct](old: Collection[F], new: Collection[F]) -> list[F]:
     """Return both the old and the new item for each position at which two collections differ."""
     if old is new:
         return []
-    differs = [*map(ne, old, new), *[True] * abs(len(old) - len(new))]
+    differs = [*map(ne, old, new, strict=False), *[True] * abs(len(old) - len(new))]
     return [*compress(old, differs), *compress(new, differs)]

@@ -1,7 +1,5 @@
 """Kubelet flags that kubeadm wrote, and that pawl migrates before it changes a kubelet."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """The contents of the operator's Kubespray inventory and checkout."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """Match the holder identities of leader election Leases to hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from pawl.core.model.facts.cluster import Host, Node

@@ -1,7 +1,5 @@
 """Relates the machines of groups to the hosts, nodes and components of a cluster state."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.model.facts.cluster import ClusterState, Node

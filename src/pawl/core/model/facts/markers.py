@@ -4,8 +4,6 @@ pawl removes each marker when the run completes, fails or is aborted. It never c
 belong to other tools.
 """
 
-from __future__ import annotations
-
 from pawl.core.model.facts.cluster import Node, Taint
 
 OWNER_PREFIX = "pawl:"

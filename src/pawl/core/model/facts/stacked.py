@@ -5,8 +5,6 @@ kubelet of a new minor version also restarts every static pod, because a pod's U
 fields that change between minor versions (pkg/kubelet/config/common.go, kubernetes#116080).
 """
 
-from __future__ import annotations
-
 from pawl.core.model.endpoints import LOOPBACK, host_and_port
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import ClusterState

@@ -1,7 +1,5 @@
 """Facts about the next start of a component, which may differ from how it runs now."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

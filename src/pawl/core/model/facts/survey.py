@@ -1,7 +1,5 @@
 """The data that `pawl init` collects from the Kubernetes API and over SSH to write a pawl.yaml."""
 
-from __future__ import annotations
-
 import msgspec
 
 from pawl.core.model.facts.etcd_settings import EtcdSettings

@@ -1,7 +1,5 @@
 """The status that workloads, PodDisruptionBudgets and add-ons report."""
 
-from __future__ import annotations
-
 from msgspec import UNSET, UnsetType
 
 from pawl.core.model.facts.fact import Fact

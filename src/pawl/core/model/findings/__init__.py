@@ -3,8 +3,6 @@
 `catalog` defines each kind of finding. Code refers to it by name, as in `Code.DISK_FULL`.
 """
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import force_setattr
 

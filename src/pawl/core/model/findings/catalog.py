@@ -5,8 +5,6 @@ docs/reference/findings.md from both files. A published code is never changed or
 a finding, move its code to `RETIRED`.
 """
 
-from __future__ import annotations
-
 import enum
 
 from pawl.core.model.findings.entry import Entry, Severity, Trait

@@ -1,12 +1,11 @@
 """The properties that the catalog records for each finding."""
 
-from __future__ import annotations
-
 import enum
 import functools
 import re
 from pathlib import Path
 from typing import NamedTuple, Self
+lazy import tomllib
 
 
 class Severity(enum.StrEnum):
@@ -78,9 +77,7 @@ class Text(NamedTuple):
 @functools.cache
 def texts() -> dict[str, Text]:
     """Return the text of each finding by name."""
-    import tomllib  # Imported lazily, because most commands report no finding.
-
-    tables = tomllib.loads(Path(__file__).with_name("catalog.toml").read_text(encoding="utf-8"))
+    tables = tomllib.loads(Path(__file__).with_name("catalog.toml").read_text())
     return {name: Text(**table) for name, table in tables.items()}
 
 

@@ -4,8 +4,6 @@ Field names follow the API. A missing field decodes to its zero value, and lists
 may be null are optional.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import msgspec

@@ -1,8 +1,6 @@
 """Structs that decode the fields pawl needs from controllers, PDBs, storage and network objects,
 webhooks, quotas and nodes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import field

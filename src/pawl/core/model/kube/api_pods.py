@@ -8,8 +8,6 @@ Each level includes the previous one:
 - `PodPart`, for the move planner: all fields that affect scheduling and termination.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

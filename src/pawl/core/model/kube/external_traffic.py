@@ -8,8 +8,6 @@ The service controller of k8s.io/cloud-provider does not use a node that has the
 the Cluster Autoscaler's deletion taint. MetalLB honors the label too (metallb/metallb#2073).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Literal
 

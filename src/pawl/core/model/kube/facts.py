@@ -6,8 +6,6 @@ durations are in seconds. The key of a workload is "namespace/Kind/name". The ke
 or claim is "namespace/name".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal
 

@@ -4,8 +4,6 @@ Other projects reuse the names of built-in kinds: Longhorn has a `Node`, Knative
 Volcano a `Job` and OpenKruise a `DaemonSet`. Only the group in the apiVersion distinguishes them.
 """
 
-from __future__ import annotations
-
 _V1, _APPS, _STORAGE = "/api/v1", "/apis/apps/v1", "/apis/storage.k8s.io/v1"
 _ADMISSION = "/apis/admissionregistration.k8s.io/v1"
 _RBAC = "/apis/rbac.authorization.k8s.io/v1"

@@ -5,8 +5,6 @@ label (kubernetes.io/docs/concepts/workloads/controllers/deployment, "pod-templa
 Argo Rollouts does the same with its own label.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 HASH, ROLLOUT_HASH = "pod-template-hash", "rollouts-pod-template-hash"

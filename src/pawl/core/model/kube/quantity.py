@@ -1,8 +1,6 @@
 """Parses and formats Kubernetes quantities ("250m", "2Gi") and int-or-percent values ("2",
 "25%")."""
 
-from __future__ import annotations
-
 import math
 import re
 from functools import lru_cache

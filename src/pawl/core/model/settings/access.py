@@ -1,7 +1,5 @@
 """The sections `ssh`, `etcd` and `api` of pawl.yaml: how pawl reaches a cluster."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pawl.core.model.settings.section import AccessFile, Port, SecretFile, Section

@@ -1,7 +1,5 @@
 """The `add_ons` section of pawl.yaml: the CNI and other add-ons upgraded with the cluster."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import field

@@ -1,7 +1,5 @@
 """The section `artifacts` of pawl.yaml: where binaries come from."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The section `aws` of pawl.yaml."""
 
-from __future__ import annotations
-
 from pawl.core.model.settings.section import Section
 
 

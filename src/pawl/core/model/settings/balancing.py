@@ -4,8 +4,6 @@ Plans use these times for duration estimates, and runs use them as wait times. Y
 under `load_balancer` in pawl.yaml.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """The `cloudformation` section of a group in pawl.yaml."""
 
-from __future__ import annotations
-
 from pawl.core.model.settings.add_ons import VERSION
 from pawl.core.model.settings.section import Section
 

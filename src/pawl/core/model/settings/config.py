@@ -5,8 +5,6 @@ so their docstrings are user documentation. Paths are relative to pawl.yaml. The
 secrets, only the paths of files that do.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Literal
 

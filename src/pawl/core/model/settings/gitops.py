@@ -1,7 +1,5 @@
 """The section `gitops` of pawl.yaml: how pull requests upgrade a cluster."""
 
-from __future__ import annotations
-
 from pawl.core.model.settings.section import LocalPath, Seconds, Section
 from pawl.core.model.settings.terraform import TerraformConfig
 

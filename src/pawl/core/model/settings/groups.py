@@ -1,7 +1,5 @@
 """The `groups` section of pawl.yaml: the machines that pawl replaces instead of upgrading them."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from pawl.core.model.facts.groups import GroupRole

@@ -1,7 +1,5 @@
 """The `hooks` section of pawl.yaml: commands that run around the drain of each node."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The `kops` setting of a machine group."""
 
-from __future__ import annotations
-
 from pawl.core.model.names import Name
 from pawl.core.model.settings.add_ons import VERSION
 from pawl.core.model.settings.section import Section

@@ -1,7 +1,5 @@
 """The `layout` section of pawl.yaml: how components are installed and run on the hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Literal
 

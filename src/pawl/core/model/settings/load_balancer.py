@@ -1,7 +1,5 @@
 """The `load_balancer` section of pawl.yaml: the load balancer in front of the API servers."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

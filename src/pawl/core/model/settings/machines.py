@@ -1,7 +1,5 @@
 """The `hosts` and `workers` sections of pawl.yaml: the hosts that are upgraded in place."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from pawl.core.model.settings.section import Port, Section

@@ -1,7 +1,5 @@
 """The `metrics` section of pawl.yaml: a Prometheus-compatible server and its metric checks."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta, field

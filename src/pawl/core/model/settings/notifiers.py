@@ -1,7 +1,5 @@
 """The `notifiers` section of pawl.yaml: channels for notifications about findings and runs."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from pawl.core.model.settings.section import LocalPath, Section

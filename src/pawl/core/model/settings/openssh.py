@@ -1,7 +1,5 @@
 """The conventions of OpenSSH and sudo that pawl follows when it logs in."""
 
-from __future__ import annotations
-
 from pawl.core.model.endpoints import host_and_port
 
 KEYS = ("id_ed25519", "id_ecdsa", "id_rsa")

@@ -4,8 +4,6 @@ The same struct is used for `policy.pace` in pawl.yaml and is embedded in each p
 its run therefore use the same values, and the plan digest covers them.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The `policy` and `backup` sections of pawl.yaml: approvals, limits, timeouts and snapshots."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta, field

@@ -1,7 +1,5 @@
 """The section `probes` of pawl.yaml: the traffic that the prober sends."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The settings that select how a group's template is updated, unless Terraform updates it."""
 
-from __future__ import annotations
-
 from typing import NamedTuple, Protocol
 
 from pawl.core.model.redaction import format_command

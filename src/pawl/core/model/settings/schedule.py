@@ -3,8 +3,6 @@
 Times are wall-clock times in `zone`. `pawl.core.scheduling.windows` converts them to timestamps.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -1,7 +1,5 @@
 """The base class and field types shared by all sections of pawl.yaml."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

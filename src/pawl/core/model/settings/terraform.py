@@ -1,7 +1,5 @@
 """The settings for running Terraform or OpenTofu."""
 
-from __future__ import annotations
-
 from pawl.core.model.settings.section import LocalPath, Section
 
 

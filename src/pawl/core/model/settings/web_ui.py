@@ -1,7 +1,5 @@
 """The `web_ui` section of pawl.yaml: the web UI and its access control."""
 
-from __future__ import annotations
-
 from pawl.core.model.settings.section import Section
 
 VIEW, APPROVE, OPERATE = "view", "approve", "operate"

@@ -1,7 +1,5 @@
 """Recommends a rollback to the operator of a run that has stopped."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.core.model.actions import InstallAddOn, PublishTemplate, ReplaceMachine, UpgradeAddOns

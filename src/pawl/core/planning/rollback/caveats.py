@@ -1,7 +1,5 @@
 """The warnings of a rollback plan."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Explains the outages that an operator must end before pawl can roll back."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Sequence
 

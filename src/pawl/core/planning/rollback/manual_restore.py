@@ -3,8 +3,6 @@
 Reference: https://etcd.io/docs/v3.6/op-guide/recovery/
 """
 
-from __future__ import annotations
-
 import shlex
 
 from pawl.core.model.events import Backup

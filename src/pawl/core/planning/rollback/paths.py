@@ -3,8 +3,6 @@
 These descriptions are only displayed. A rollback is planned from the state at its own start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ Moving a manifest out of the kubelet's directory stops the pod, and moving it ba
 pod that is still running is restarted by stopping its container. All commands are idempotent.
 """
 
-from __future__ import annotations
-
 from importlib import resources
 from typing import Literal
 
@@ -14,7 +12,7 @@ from pawl.core.model.settings.layout import RESTORE_MANIFESTS, LayoutConfig
 
 def _one_line(name: str) -> str:
     """Read a shell script that ships with this package and join it into one line."""
-    text = resources.files("pawl.core.planning.rollback").joinpath(name).read_text("utf-8")
+    text = resources.files("pawl.core.planning.rollback").joinpath(name).read_text()
     lines = [line.strip() for line in text.splitlines() if not line.lstrip().startswith("#")]
     continued = ("{", "then", "else", "do", "&&", "||")
     return " ".join(line if line.endswith(continued) else f"{line};" for line in lines)[:-1]

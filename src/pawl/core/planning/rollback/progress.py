@@ -1,7 +1,5 @@
 """Plans the rollback of a stopped run again, to find the command that makes progress."""
 
-from __future__ import annotations
-
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target

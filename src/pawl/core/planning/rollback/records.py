@@ -1,10 +1,7 @@
 """Summarizes a run as the versions that it replaces."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
-from pawl import __version__
 from pawl.core.model.actions import (
     EnableEtcdDowngrade,
     InstallAddOn,
@@ -19,6 +16,7 @@ from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.facts import images, machines
 from pawl.core.model.facts.add_ons import KUBE_PROXY
+from pawl.core.model.pawl_version import __version__
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER

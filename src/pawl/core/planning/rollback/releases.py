@@ -1,7 +1,5 @@
 """Finds the release that a cluster ran before, from its records, its hosts and its components."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import chain
 

@@ -14,8 +14,6 @@ Every command is safe to repeat, and a new restore can start wherever an earlier
 Reference: https://etcd.io/docs/v3.6/op-guide/recovery/
 """
 
-from __future__ import annotations
-
 import hashlib
 import posixpath
 import time

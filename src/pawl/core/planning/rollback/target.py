@@ -17,8 +17,6 @@ A record of a partial upgrade is reverted alone. Unless the request names etcd's
 returns to the oldest release of the reverted records that needs no online downgrade.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec import UNSET, Struct

@@ -3,8 +3,6 @@
 docs/project/extending.md explains how to add one.
 """
 
-from __future__ import annotations
-
 from pawl.core.model.findings import Finding
 from pawl.core.preflight.checks import (
     access,

@@ -1,7 +1,5 @@
 """Checks that pawl has a way to change every component that the plan upgrades."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.core.drain.planning.forecast import nodes_to_drain

@@ -1,7 +1,5 @@
 """Checks that the add-ons in pawl.yaml can be upgraded and rolled back."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import pairwise
 

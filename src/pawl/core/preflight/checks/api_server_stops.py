@@ -1,7 +1,5 @@
 """Checks that API servers shut down gracefully, so that clients see no errors."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.core.model.facts import flags

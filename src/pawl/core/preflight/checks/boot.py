@@ -3,8 +3,6 @@
 They run when the plan is made, and through `boot_blockers` after the hooks of each node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from pawl.core.drain.planning.forecast import nodes_to_drain, nodes_to_upgrade

@@ -1,7 +1,5 @@
 """Checks for plans that change the version of containerd."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.core.model.findings import Code, Finding, finding

@@ -1,7 +1,5 @@
 """Checks of the API servers, the controllers, and the API load balancer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Checks of etcd's health, and of its configuration's compatibility with the target version."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

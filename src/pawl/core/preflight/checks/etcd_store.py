@@ -1,7 +1,5 @@
 """Checks of the state that etcd stores besides Kubernetes' keys: the v2 store and its users."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.core.model.facts import machines

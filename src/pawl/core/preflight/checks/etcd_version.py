@@ -1,7 +1,5 @@
 """Check that the etcd version after the upgrade is suitable for the target Kubernetes version."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.core.model.findings import Code, Finding, finding

@@ -4,8 +4,6 @@ A check is a pure function from facts to findings. It applies to every kind of p
 declares an exemption. No check stops the others, so that a refusal lists every problem at once.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field

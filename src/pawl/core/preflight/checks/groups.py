@@ -1,7 +1,5 @@
 """Preflight checks for machine groups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.core.model.conditions import Unknown, Violated

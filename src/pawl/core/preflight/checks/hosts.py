@@ -1,7 +1,5 @@
 """Checks of the hosts: reachability, disk space, clocks, and installed binaries."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

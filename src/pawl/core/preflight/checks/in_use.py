@@ -5,8 +5,6 @@ every component that the plan restarts. If the target binary is available, pawl 
 configuration against it (PAWL-C010).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from pawl.core.model.actions.controllers import CONTROLLERS

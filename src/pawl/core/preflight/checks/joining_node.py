@@ -3,8 +3,6 @@
 pawl keeps the existing manifests, whereas a joining node gets new ones from kubeadm-config.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.core.model.facts import etcd_flags

@@ -1,7 +1,5 @@
 """Checks of node readiness, cordons, and the capacity to drain nodes."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 

@@ -1,8 +1,6 @@
 """Reports the results of the release note review, `pawl check scan` and `pawl check inventory`,
 which run before a plan is made."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from pawl.core.model.facts.cluster import Unread

@@ -1,7 +1,5 @@
 """Checks for the Debian and RPM packages that a plan installs or may roll back to."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.core.model.findings import Code, Finding, finding

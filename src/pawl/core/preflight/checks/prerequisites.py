@@ -1,7 +1,5 @@
 """Check the cluster's version, the tools on its hosts, and kubeadm's prerequisites."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.core.model.facts import stacked

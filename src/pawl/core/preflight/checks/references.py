@@ -5,8 +5,6 @@ The findings are warnings, because a pool can scale to zero, and a plan can run 
 tests/unit/project/test_references.py fails for a text setting that nobody has audited.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any
 

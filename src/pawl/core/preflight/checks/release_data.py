@@ -1,8 +1,6 @@
 """Check that pawl's data about Kubernetes and etcd releases covers the target versions and is up to
 date."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

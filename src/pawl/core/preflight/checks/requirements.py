@@ -6,8 +6,6 @@ unmet requirement is a blocker if a component would not start, and a warning if 
 support.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

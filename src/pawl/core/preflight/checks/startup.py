@@ -3,8 +3,6 @@
 They run when the plan is made, at preflight, and through `restart_blockers` before each stop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace

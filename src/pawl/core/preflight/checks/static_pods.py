@@ -1,7 +1,5 @@
 """Checks of kubeadm's static pod manifests: manual edits, image tags and pull policies."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pawl.core.model.findings import Code, Finding, finding

@@ -1,7 +1,5 @@
 """Reports the results of the workload analysis (`pawl.core.drain.planning`) as findings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

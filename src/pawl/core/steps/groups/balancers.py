@@ -7,8 +7,6 @@ pawl deregisters a machine only while another one is healthy in the same load ba
 `pawl.core.steps.api_server` drains an old API server from the load balancer in pawl.yaml.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Change a group through its driver, and record each change in pawl's Lease before making it."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager
 from typing import cast

@@ -1,7 +1,5 @@
 """The conditions for deleting a machine, and for deleting its Node."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from pawl.core.drain.execution.node_markers import observe_nodes

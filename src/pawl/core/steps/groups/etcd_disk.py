@@ -5,8 +5,6 @@ either exits at each start, founds a new cluster, or rejoins under its old ID. O
 last case; without it, the data hash is compared after the member has caught up.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from pawl.core.engine import gate

@@ -4,8 +4,6 @@ A new machine adds its own member with `kubeadm join`. pawl removes a member onl
 plan or the journal has recorded, because a successor can have the old machine's name and address.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial

@@ -5,8 +5,6 @@ the planned machine ID, and only while that machine and the API are confirmed to
 run needs the Lease to change a group, and a second repair finds the first one's successor.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from pawl.core.engine import gate

@@ -4,8 +4,6 @@ A driver lists the group of whichever account or workspace the environment selec
 write access to pawl's Lease can add records to it. Neither is sufficient for a change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pawl.core.engine.context import Context

@@ -8,8 +8,6 @@ be reverted until its record is marked as `retiring`. The removal of a stacked e
 first part of the deletion.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 
@@ -296,7 +294,7 @@ async def discard(ctx: Context, action: ReplaceMachine, control: GroupControl) -
             await retirement.drain_node(ctx, action, has_served=False)
             await retirement.leave_service(ctx, action, control)
         await retirement.delete(ctx, action, control)
-    except (Interrupted, NodeQuarantined):
+    except Interrupted, NodeQuarantined:
         ctx.safe_point()
         await balancers.rejoin(ctx, control)
         await control.end(keep_surge=True)

@@ -1,7 +1,5 @@
 """Take a machine out of service for each of its roles, and delete it."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -207,7 +205,7 @@ async def _deletion(
         async with gate.destructive(ctx, "retire-machine", action.host, conditions, on_host=False):
             is_permitted = True
             yield
-    except (StepFailed, Unreachable, Interrupted):
+    except StepFailed, Unreachable, Interrupted:
         if not is_permitted:
             await control.update(retiring=before.retiring)
         raise

@@ -1,7 +1,5 @@
 """The executors of a group's rollout: publish the template, replace machines, verify the group."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from msgspec.structs import replace

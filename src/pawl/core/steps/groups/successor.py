@@ -1,7 +1,5 @@
 """Verify a new machine, and put it into service."""
 
-from __future__ import annotations
-
 from itertools import product
 
 from msgspec.structs import replace

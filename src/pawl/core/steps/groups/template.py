@@ -1,7 +1,5 @@
 """Publish a group's template, and check that it does not change during the rollout."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import partial

@@ -4,8 +4,6 @@ A group can launch a machine at any time, so a template that does not work must 
 run. A resumed run publishes the new version again before it replaces a machine.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from pawl.core.engine.context import Context, Interrupted
@@ -61,7 +59,7 @@ async def _withdraw(ctx: Context, action: PublishTemplate) -> str:
             reverse = replace(action, source=action.target, target=previous)
             await template.change_template(ctx, reverse, is_allowed)
             template.record_withdrawal(ctx, action, previous)
-    except (Temporary, Unreachable):
+    except Temporary, Unreachable:
         raise
     except (StepFailed, Interrupted) as error:
         cause = str(error).partition(NEXT_ACTION)[0]

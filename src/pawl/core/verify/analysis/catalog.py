@@ -6,8 +6,6 @@ trip). The API server limits are the Kubernetes SLO (1 s for a single object) an
 %. You can override each value in pawl.yaml under `metrics.checks`.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from pawl.core.verify.analysis.checks import MetricCheck

@@ -1,7 +1,5 @@
 """Small charts of a metric check result: a terminal sparkline, and an SVG for the report."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from pathlib import Path

@@ -10,8 +10,6 @@ There are three kinds:
 A difference is a regression only if it exceeds both the relative and the absolute threshold.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

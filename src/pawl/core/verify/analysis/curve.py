@@ -1,7 +1,5 @@
 """Downsample time series for charts."""
 
-from __future__ import annotations
-
 import math
 
 from pawl.core.model.verification import Curve

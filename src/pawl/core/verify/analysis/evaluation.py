@@ -15,8 +15,6 @@ samples, if there is no control, or if the effect exceeds the thresholds but is 
 problem that existed before the upgrade is marked `known` and fails only if it gets worse.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The result of one statistical test, and helpers shared by the metric check evaluators."""
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 The difference must be significant both across samples and across nodes.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 

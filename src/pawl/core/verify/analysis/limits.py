@@ -1,7 +1,5 @@
 """Evaluate the metric checks that detect new violations of a fixed threshold."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Sequence
 

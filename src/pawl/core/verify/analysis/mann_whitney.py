@@ -11,8 +11,6 @@ Sources: Mann and Whitney 1947. The exact distribution with ties uses the shift 
 variance with ties follows Lehmann, Nonparametrics, 1.4.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left, bisect_right
 from collections import Counter

@@ -6,8 +6,6 @@ nodes give a poor estimate of that variance, so it is blended with an expected v
 moderated t-test (Smyth 2004). The expected `spread` has the weight of `PRIOR` nodes.
 """
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections.abc import Sequence

@@ -13,8 +13,6 @@ to distinguish a check that found a problem (fail) from a check that could not r
 counts as a pass.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Annotated, Literal
 

@@ -1,7 +1,5 @@
 """Derive pod placement from metrics, so that live runs and backtests use the same code."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Add label matchers to the selectors of a PromQL query."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

@@ -8,8 +8,6 @@ Zero false alarms in n windows only bounds the true rate to about 3 / n, so a mi
 windows is required.
 """
 
-from __future__ import annotations
-
 import hashlib
 import random
 from collections.abc import Iterator, Sequence

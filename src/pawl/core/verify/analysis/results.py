@@ -1,7 +1,5 @@
 """Results of metric checks: one result per check and group, and an overall evaluation."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pawl.core.model.verification import MetricEvaluation, MetricResult, Verdict

@@ -1,7 +1,5 @@
 """Robust statistics for metric samples: shift, slope, trend and autocorrelation."""
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections.abc import Sequence

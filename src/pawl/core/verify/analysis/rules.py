@@ -10,8 +10,6 @@ KubeDeploymentReplicasMismatch). An empty result looks the same as missing data,
 never counts as a pass.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Time series types, and their grouping by workload, by node, and into new and old nodes."""
 
-from __future__ import annotations
-
 import math
 import statistics
 from bisect import bisect_left, bisect_right

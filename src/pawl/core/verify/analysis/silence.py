@@ -5,8 +5,6 @@ lease and expires soon after pawl dies, because a stuck upgrade should page some
 longer than `MAX_SILENCE_SECONDS`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Sequence
 

@@ -9,8 +9,6 @@ nodes are used instead. In that case, the growth must not slow down, and there i
 `MIN_SECONDS_WITHOUT_HISTORY`, because a cache that is still filling looks like a leak.
 """
 
-from __future__ import annotations
-
 import statistics
 
 import msgspec

@@ -4,8 +4,6 @@ Each of them is a *subject*, named "namespace/Kind/name" or "APIService/name". S
 out, because pawl checks the control plane directly. So are pods that run to completion.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable
 from math import inf

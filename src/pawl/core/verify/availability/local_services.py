@@ -1,7 +1,5 @@
 """Follows the Services with `externalTrafficPolicy: Local`, and the nodes of load balancers."""
 
-from __future__ import annotations
-
 from pawl.core.model.kube.external_traffic import Exclusion, unused_nodes
 from pawl.core.ports.watch import WatchedController, WatchedNode, WatchedService
 

@@ -1,7 +1,5 @@
 """Reads the availability of the API, etcd and the probed services from the prober's output."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 
@@ -85,6 +83,6 @@ def _tail(prober: Prober) -> Iterable[AnyRecord]:
     try:
         name, size = prober.newest() or ("", 0)
         data = prober.read(name, max(0, size - TAIL_BYTES), TAIL_BYTES) if name else b""
-    except (PawlError, OSError):
+    except PawlError, OSError:
         return ()
     return parse(data.splitlines())

@@ -1,7 +1,5 @@
 """Finds the applications and components that are down when a rollback starts, and follows them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace

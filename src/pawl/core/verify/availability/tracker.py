@@ -1,7 +1,5 @@
 """Compares the availability of applications with a baseline, to find regressions and outages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from math import inf

@@ -1,7 +1,5 @@
 """Backtest the metric checks on past time windows in which no upgrade was running."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from pawl.core.model.errors import PawlError

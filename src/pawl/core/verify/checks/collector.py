@@ -4,8 +4,6 @@ A failed query is always reported as an error and is never silently skipped. His
 not change, so it is queried once and cached.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 

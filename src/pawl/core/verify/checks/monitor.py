@@ -11,8 +11,6 @@ to the journal, and the run stops at its next safe point, as it does for any oth
   The run pauses after `policy.metric_checks.soak_extension`, but does not roll back.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 

@@ -5,8 +5,6 @@ An experiment injects a fault for a configured duration. The fault is always rev
 command fails, the duration elapses, or pawl is stopped.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable

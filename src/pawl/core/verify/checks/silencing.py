@@ -4,8 +4,6 @@ Silences are best effort. An unreachable Alertmanager may cause an unnecessary p
 make the upgrade unsafe. Failures are therefore reported and retried, and never stop the run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection
 
 import anyio

@@ -1,7 +1,5 @@
 """The route and credentials with which the prober reaches the Kubernetes API."""
 
-from __future__ import annotations
-
 import ssl
 from dataclasses import replace
 from urllib.parse import urlsplit

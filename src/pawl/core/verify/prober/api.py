@@ -6,8 +6,6 @@ must appear on the watch. Like an informer, the watch resumes from its last reso
 relists after a 410. Writes made during that gap are counted as missed events.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import secrets

@@ -5,8 +5,6 @@ the connection finishes its streams and is replaced immediately. With `fresh=Tru
 a new connection for each request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -6,8 +6,6 @@ measures event loop lag with a 100 ms timer. The worst value of each is recorded
 prober's host was overloaded and the cluster was not slow.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 
@@ -38,7 +36,7 @@ class ControlProbe:
         try:
             writer.write(await reader.readexactly(1))
             await writer.drain()
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             pass
         finally:
             writer.close()
@@ -51,7 +49,7 @@ class ControlProbe:
                 writer.write(b"!")
                 await reader.readexactly(1)
                 writer.close()
-            except (OSError, asyncio.IncompleteReadError):
+            except OSError, asyncio.IncompleteReadError:
                 pass
             self._max_echo_ms = max(self._max_echo_ms, (time.monotonic() - started) * 1000)
             await asyncio.sleep(ECHO_SECONDS)

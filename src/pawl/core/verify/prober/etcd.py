@@ -7,8 +7,6 @@ counts as down from when that call was sent. A bare TCP connect would be cheaper
 warning for each one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

@@ -6,8 +6,6 @@ shows how many writes were lost. Every write checks the version first, and a rea
 each member. The keys are attached to leases, so they expire if the prober is killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

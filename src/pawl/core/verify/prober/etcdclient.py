@@ -4,8 +4,6 @@ The gateway encodes 64-bit integers as strings and omits zero values. gRPC would
 extension and generated code; the gateway only adds one hop inside the etcd member.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import ssl

@@ -4,8 +4,6 @@ The prober must use little CPU, because it may share a host with the cluster tha
 and httpx are too slow: in tests on one core, h11's parsing alone took half of the prober's time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 

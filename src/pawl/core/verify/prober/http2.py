@@ -10,8 +10,6 @@ httpx fail those requests. This module therefore removes GOAWAY frames from the 
 leaves everything else (HPACK, flow control, settings, pings) to h2.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator

@@ -4,8 +4,6 @@ A request that fails only because of the prober's namespace, credentials or work
 as `NotMeasured`. Any failure that this module does not recognize counts against the cluster.
 """
 
-from __future__ import annotations
-
 import re
 
 import msgspec

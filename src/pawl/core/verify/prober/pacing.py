@@ -1,7 +1,5 @@
 """Run probes at a fixed rate without catch-up bursts, and restart probes that crash."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

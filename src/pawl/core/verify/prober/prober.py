@@ -1,7 +1,5 @@
 """The prober's main loop, which runs all probes and verifies the etcd writes at the end."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -16,7 +14,6 @@ from typing import Any
 
 import msgspec
 
-from pawl import __version__
 from pawl.core.kubeconfig.context import current_context
 from pawl.core.kubeconfig.credential import Credential, CredentialsUnavailable
 from pawl.core.kubeconfig.login import Login
@@ -24,6 +21,7 @@ from pawl.core.kubeconfig.tls import etcd_context
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.json_input import decode_json
+from pawl.core.model.pawl_version import __version__
 from pawl.core.model.probe_records import ENDPOINT_PROBE, Note, Started, Stopped
 from pawl.core.model.settings.access import EtcdAddress
 from pawl.core.model.settings.config import Config

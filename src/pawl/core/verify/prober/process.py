@@ -5,8 +5,6 @@ the prober of the killed process. A prober is identified by its PID and start ti
 is never signaled. The prober receives the configuration as pawl parsed it.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import signal
@@ -20,6 +18,7 @@ from pathlib import Path
 import anyio.to_thread
 import msgspec
 from msgspec.structs import replace
+lazy import psutil
 
 from pawl.core.kubeconfig.context import current_context
 from pawl.core.kubeconfig.login import Login
@@ -66,7 +65,7 @@ def running(out_dir: Path) -> Handle | None:
     """Return the running prober that writes to `out_dir`, or None."""
     try:
         handle = decode_json((out_dir / PID_FILE).read_bytes(), Handle)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
     return handle if _alive(handle) else None
 
@@ -150,7 +149,7 @@ def start(
                 process.kill()
                 process.wait()
             (out_dir / PID_FILE).unlink(missing_ok=True)
-            log_tail = (out_dir / LOG_FILE).read_text("utf-8").strip()[-2000:]
+            log_tail = (out_dir / LOG_FILE).read_text().strip()[-2000:]
             raise PawlError(
                 f"the prober did not start measuring{late}: "
                 + (log_tail or f"it printed no output; see {out_dir / LOG_FILE}")
@@ -203,7 +202,7 @@ class ProberProcess:
 
     def set_load(self, load: Load) -> None:
         with suppress(OSError):  # a full disk must not affect the upgrade
-            (self._out_dir / LOAD_FILE).write_text(load, encoding="utf-8")
+            (self._out_dir / LOAD_FILE).write_text(load)
 
     async def keep(self) -> None:
         return
@@ -263,7 +262,7 @@ def start_time(pid: int, proc: Path = Path("/proc")) -> int | None:
     if not proc.is_dir():
         return _portable_start_time(pid)
     try:
-        fields = (proc / str(pid) / "stat").read_text("utf-8").rpartition(")")[2].split()
+        fields = (proc / str(pid) / "stat").read_text().rpartition(")")[2].split()
     except OSError:
         return None
     return None if fields[0] in "ZX" else int(fields[19])
@@ -274,8 +273,6 @@ def _portable_start_time(pid: int) -> int | None:
 
     Unlike `create_time()`, the hash does not change when the system clock is adjusted.
     """
-    import psutil  # not needed on Linux
-
     try:
         process = psutil.Process(pid)
         return None if process.status() == psutil.STATUS_ZOMBIE else abs(hash(process))

@@ -1,7 +1,5 @@
 """Open the prober's API connections through an HTTP, HTTPS or SOCKS5 proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import ssl

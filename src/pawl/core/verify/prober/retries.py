@@ -8,8 +8,6 @@ Sources: golang.org/x/net/http2 `shouldRetryRequest`; net/http `persistConn.shou
 k8s.io/client-go v0.37 rest/request.go (`isErrRetryableFunc`) and rest/with_retry.go.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from pawl.core.verify.prober.transport import (

@@ -5,8 +5,6 @@ every second for nodes that are Ready and not being removed, and tries the next 
 is refused. Only the connection is retried: an error after the request was sent counts as a failure.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import time
@@ -14,6 +12,7 @@ from contextlib import suppress
 from urllib.parse import urlsplit, urlunsplit
 
 import msgspec
+lazy import httpx2
 
 from pawl.core.kubeconfig.proxies import environment_proxy
 from pawl.core.kubeconfig.tls import client_context
@@ -36,6 +35,7 @@ from pawl.core.verify.prober.transport import (
     NotProcessed,
     Tunnel,
 )
+lazy from pawl.core.kubeconfig.http_clients import async_http_client
 
 DIAL_SECONDS = 0.5
 _HEADERS = {"connection": "close", "user-agent": "pawl-probe"}
@@ -183,10 +183,6 @@ class ServiceProber:
 
 async def _get_through_proxy(url: str, tls: ssl.SSLContext | None) -> int:
     """Send an HTTP GET through the environment's proxy, and return its status code."""
-    import httpx2  # slow to import, and only needed with a proxy
-
-    from pawl.core.kubeconfig.http_clients import async_http_client
-
     try:
         async with (
             async_http_client(tls, timeout=None) as client,

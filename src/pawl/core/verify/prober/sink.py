@@ -6,8 +6,6 @@ bytes. If the buffer is dropped, that period has no ticks either, and the report
 measured.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections import deque

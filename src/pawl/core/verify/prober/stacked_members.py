@@ -1,7 +1,5 @@
 """Finds the etcd members of a control plane whose machines are replaced while the prober runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing, suppress
 

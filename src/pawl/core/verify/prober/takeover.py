@@ -4,8 +4,6 @@ A prober keeps running if its pawl process is killed, so that measurement contin
 resumes the run on the same machine adopts that prober. On another machine, it starts a new one.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 import msgspec

@@ -5,8 +5,6 @@ killed, the run counts as paused. Without the file, as after `pawl verify probe 
 "full".
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterable
@@ -72,7 +70,7 @@ class Throttle:
         while True:
             with suppress(OSError, ValueError):  # the file is missing or is being written
                 if (stamp := self._load_file.stat().st_mtime_ns) != modified:
-                    self._load = Load(self._load_file.read_text("utf-8"))
+                    self._load = Load(self._load_file.read_text())
                     modified, seen_at = stamp, clock()
             if clock() - seen_at > ABANDONED_SECONDS:
                 self._load = Load.PAUSED

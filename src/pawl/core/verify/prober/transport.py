@@ -4,8 +4,6 @@ The exceptions distinguish the cases that the retry rules need (see `retries`). 
 retried only if the server cannot have processed it.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field

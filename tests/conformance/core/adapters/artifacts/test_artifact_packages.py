@@ -1,20 +1,18 @@
 """Fetching the kubelet from Debian packages in a repository, a mirror or a plain directory."""
 
-from __future__ import annotations
-
 import bz2
 import hashlib
 import lzma
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
+from compression import zstd
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
 import anyio
 import pytest
-import zstandard
 
 from lab.artifacts import LAB_ARTIFACTS
 from pawl.core.adapters.artifacts.catalog import Platform
@@ -421,7 +419,7 @@ def test_expired_key_is_named(
 
 @pytest.mark.parametrize(
     ("suffix", "compress"),
-    [("xz", lzma.compress), ("zst", zstandard.compress), ("bz2", bz2.compress)],
+    [("xz", lzma.compress), ("zst", zstd.compress), ("bz2", bz2.compress)],
 )
 def test_index_in_another_compression_is_read(
     place: Path, tmp_path: Path, suffix: str, compress: Callable[[bytes], bytes]

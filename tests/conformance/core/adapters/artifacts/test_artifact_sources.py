@@ -3,8 +3,6 @@
 To test a new source, add a harness here. The tests must pass without changes.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import tarfile

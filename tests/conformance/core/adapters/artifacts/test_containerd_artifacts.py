@@ -1,7 +1,5 @@
 """containerd is fetched from its release archive, or from a repository in Docker's layout."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import os

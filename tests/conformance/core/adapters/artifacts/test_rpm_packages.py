@@ -1,7 +1,5 @@
 """Fetching, installing and rolling back RPM packages with the real rpm and createrepo_c."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

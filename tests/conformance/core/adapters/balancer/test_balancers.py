@@ -4,8 +4,6 @@ To test a new load balancer, add a harness. test_aws_calls.py covers the boto3 c
 covers a real keepalived.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """HAProxy behavior that the shared load balancer contract tests do not cover."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -3,8 +3,6 @@
 Draining removes the manifest and enabling restores it. tests/lab tests a real keepalived.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """The health model's verdict on what the etcd reader observes in a real three-member cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator, Sequence

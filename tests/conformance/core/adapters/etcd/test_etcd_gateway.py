@@ -1,7 +1,5 @@
 """Tests the `Etcd` port and its reader against three real etcd members with mutual TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import resource
 import signal

@@ -1,7 +1,5 @@
 """The check of the links between etcd members, against real etcd 3.4, 3.5 and 3.6."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import time

@@ -1,7 +1,5 @@
 """The etcd adapter against real members of etcd 3.4 to 3.7, also while their versions differ."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Iterator

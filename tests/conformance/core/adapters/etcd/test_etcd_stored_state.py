@@ -1,7 +1,5 @@
 """The checks of etcd's v2 store and user authentication, against real etcd."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import ssl

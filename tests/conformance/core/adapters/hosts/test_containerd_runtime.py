@@ -1,7 +1,5 @@
 """The containerd operations over real SSH, with this machine's containerd 1.x and a real 2.x."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os
@@ -12,7 +10,6 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 import anyio
 import pytest
@@ -37,7 +34,6 @@ from support.sshd import SSHD, sshd
 
 pytestmark = pytest.mark.full
 
-T = TypeVar("T")
 NAMES = RELEASED_WITH["containerd"]
 HOST = HostConfig(name="h1", address="127.0.0.1", roles=("worker",))
 CRI = 'plugins."io.containerd.grpc.v1.cri"'
@@ -86,7 +82,7 @@ class Node:
         finally:
             await connections.aclose()
 
-    def run(self, operation: Callable[[SshHosts], Awaitable[T]]) -> T:
+    def run[T](self, operation: Callable[[SshHosts], Awaitable[T]]) -> T:
         async def connected() -> T:
             async with self._connect() as hosts:
                 return await operation(hosts)

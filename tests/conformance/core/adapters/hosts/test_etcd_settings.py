@@ -1,7 +1,5 @@
 """etcd's settings are resolved from every source. The host script runs in a local shell."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Sequence

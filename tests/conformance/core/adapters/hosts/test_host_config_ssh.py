@@ -1,7 +1,5 @@
 """Reading a host's flags, configuration files and processes over a real sshd, without secrets."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """The host survey of `pawl init`, over a real sshd."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

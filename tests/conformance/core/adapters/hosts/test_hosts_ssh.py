@@ -1,7 +1,5 @@
 """Tests the `Hosts` port over a real sshd: fencing, staging, links, flags and lost connections."""
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import hashlib

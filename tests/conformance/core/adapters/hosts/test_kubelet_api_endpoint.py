@@ -1,7 +1,5 @@
 """The kubelet's API endpoint is read from the kubeconfig that its flags refer to."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

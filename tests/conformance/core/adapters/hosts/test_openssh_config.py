@@ -1,7 +1,5 @@
 """pawl logs in wherever `ssh` does, with no settings of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import select

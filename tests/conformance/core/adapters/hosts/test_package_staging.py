@@ -1,7 +1,5 @@
 """Packages are staged only if the host can install them, as checked by the real dpkg."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

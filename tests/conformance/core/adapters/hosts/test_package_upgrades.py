@@ -3,8 +3,6 @@
 The host is hardened: pawl uses sudo with umask 077, and the temporary directories are noexec.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Queries to a host share one persistent shell. These tests use a real sshd."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

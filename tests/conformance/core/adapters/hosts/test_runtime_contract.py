@@ -3,8 +3,6 @@
 To test a new adapter, add a fixture that runs a test against a `Rig`, and list it in `RUNTIMES`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import tempfile

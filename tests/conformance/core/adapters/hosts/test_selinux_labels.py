@@ -3,8 +3,6 @@
 Without SELinux, root can store a label as a plain extended attribute, which `chcon` also uses.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Logging in to a real sshd with a key, an agent, a jump host or the OpenSSH configuration."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

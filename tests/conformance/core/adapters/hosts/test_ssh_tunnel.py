@@ -1,7 +1,5 @@
 """Reaching etcd and API servers through an SSH tunnel when their ports are blocked."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

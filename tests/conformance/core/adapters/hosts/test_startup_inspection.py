@@ -1,7 +1,5 @@
 """Startup checks, from real files through the real shell script to findings."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

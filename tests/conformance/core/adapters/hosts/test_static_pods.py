@@ -1,7 +1,5 @@
 """Reading and changing static pods on a host over a real sshd."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import signal

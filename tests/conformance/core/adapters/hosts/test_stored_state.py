@@ -1,7 +1,5 @@
 """Boot checks, from real files through the real shell script to findings."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Becoming root with a real sudo that requires a password."""
 
-from __future__ import annotations
-
 import logging
 import os
 import pty

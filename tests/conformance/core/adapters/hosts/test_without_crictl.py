@@ -1,7 +1,5 @@
 """The replacement for crictl, against a real containerd."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """pawl runs no command on a host that does not confirm the identity of a worker from the API."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests application availability against a real API server. The test acts as the controllers."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import ExitStack

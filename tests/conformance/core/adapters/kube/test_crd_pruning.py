@@ -1,7 +1,5 @@
 """No CRD that pawl applies deletes a stored field. A real API server decides what is pruned."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing

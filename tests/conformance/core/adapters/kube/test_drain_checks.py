@@ -1,7 +1,5 @@
 """Tests the exclusion label, the storage table and dry-run evictions with a real kube-apiserver."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 

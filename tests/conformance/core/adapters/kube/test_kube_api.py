@@ -1,7 +1,5 @@
 """Tests the `Kube` and `Lease` ports and their readers against a real kube-apiserver and etcd."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Watches deliver a list and then its changes, and they resume after any interruption."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable

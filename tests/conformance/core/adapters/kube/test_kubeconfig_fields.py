@@ -1,7 +1,5 @@
 """pawl supports the same kubeconfig fields as kubectl. These tests use a fake API server."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """kubectl, pawl and the prober interpret a kubeconfig in the same way."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """Tests the copy of a last Ready pod with a real kube-apiserver and a scripted kubelet."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterator
 from typing import Any
 

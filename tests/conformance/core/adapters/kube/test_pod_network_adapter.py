@@ -1,7 +1,5 @@
 """Tests the pod network check against a real kube-apiserver, and its Corefile with real CoreDNS."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 from collections.abc import AsyncIterator, Iterator

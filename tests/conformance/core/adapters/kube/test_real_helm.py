@@ -1,7 +1,5 @@
 """Upgrades and rolls back a release with the oldest supported Helm and a real kube-apiserver."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """A real API server stores the revisions of StatefulSets, and checks their pods in a dry run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import aclosing
 from typing import Any

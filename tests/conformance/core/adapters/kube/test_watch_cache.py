@@ -1,7 +1,5 @@
 """Workload reads use the watch cache, which lists each kind once and never serves stale data."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import Counter

@@ -1,7 +1,5 @@
 """A webhook controls the status, reason and causes of its denial, so pawl does not trust them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

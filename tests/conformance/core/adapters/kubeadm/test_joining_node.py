@@ -1,7 +1,5 @@
 """The real kubeadm generates a joining node's static pods, and the real binaries validate them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import anyio

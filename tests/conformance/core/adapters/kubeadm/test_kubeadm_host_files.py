@@ -1,7 +1,5 @@
 """The real kubeadm changes only the host files that a plan announces, and loses no edit."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """Distinguishes the manifest flags that a real kubeadm writes from manual edits."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

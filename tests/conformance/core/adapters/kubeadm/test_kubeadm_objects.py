@@ -1,7 +1,5 @@
 """The operator's changes to kubeadm's objects, with the real kubeadm and a real API server."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Iterator
 from copy import deepcopy
@@ -243,7 +241,7 @@ def lookup(value: Any, path: Field) -> Any:
     try:
         for key in path:
             value = value[key]
-    except (KeyError, IndexError, TypeError):
+    except KeyError, IndexError, TypeError:
         return None
     return value
 

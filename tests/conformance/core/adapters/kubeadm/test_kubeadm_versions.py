@@ -1,7 +1,5 @@
 """Run real kubeadm binaries through sshd and the guard, against a real API server."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path

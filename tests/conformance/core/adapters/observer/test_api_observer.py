@@ -1,7 +1,5 @@
 """Observing the nodes of a cluster through the Kubernetes API."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

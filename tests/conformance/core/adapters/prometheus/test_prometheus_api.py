@@ -3,8 +3,6 @@
 These tests cover failure responses. tests/lab/test_prometheus.py tests a real server.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

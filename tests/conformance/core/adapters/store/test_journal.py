@@ -1,7 +1,5 @@
 """Contract tests for every journal, and the errors of the SQLite journal when its file fails."""
 
-from __future__ import annotations
-
 import os
 import resource
 import signal

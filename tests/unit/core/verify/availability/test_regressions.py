@@ -1,7 +1,5 @@
 """Which sequences of watch events are application regressions and outages."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

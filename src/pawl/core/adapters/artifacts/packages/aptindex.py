@@ -3,8 +3,6 @@
 See https://wiki.debian.org/DebianRepository/Format for the formats and deb-version(7) for versions.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

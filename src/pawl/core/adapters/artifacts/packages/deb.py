@@ -5,8 +5,6 @@ A .deb is an `ar` archive of `debian-binary` and the compressed `control.tar` an
 ambiguous package is rejected entirely, because dpkg on a host might interpret it differently.
 """
 
-from __future__ import annotations
-
 import io
 import re
 import tarfile

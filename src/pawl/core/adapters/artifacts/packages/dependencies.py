@@ -1,7 +1,5 @@
 """Find the dependencies of a release, such as cri-tools, in the release's own repository."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 

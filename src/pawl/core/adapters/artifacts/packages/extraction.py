@@ -4,8 +4,6 @@ Each package format provides one function that locates its compressed payload (`
 another that extracts the requested files (`Extract`).
 """
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import io
@@ -14,10 +12,9 @@ import struct
 import tarfile
 import zlib
 from collections.abc import Callable, Mapping
+from compression import zstd
 from pathlib import Path, PurePosixPath
 from typing import IO, Protocol, cast
-
-import zstandard
 
 MAX_UNPACKED = 1 << 29
 """The maximum total size in bytes of a package's files. The kubelet package has 60 to 130 MB."""
@@ -30,7 +27,7 @@ COMPRESSIONS = ("gz", "xz", "zst", "bz2", "")
 CHUNK = 1 << 20
 CORRUPTION_ERRORS = (
     *(tarfile.TarError, lzma.LZMAError, zlib.error, gzip.BadGzipFile, EOFError),
-    zstandard.ZstdError,
+    zstd.ZstdError,
     *(ValueError, RecursionError, struct.error),  # from invalid or truncated headers
 )
 
@@ -177,8 +174,8 @@ def _decompressor(kind: str, source: _FileSlice, max_memory: int) -> Readable:
         return _Xz(source, max_memory)
     file = cast("IO[bytes]", source)
     if kind == "zst":
-        zstd = zstandard.ZstdDecompressor(max_window_size=max_memory)
-        return zstd.stream_reader(file, read_across_frames=True)
+        window_log = max_memory.bit_length() - 1
+        return zstd.ZstdFile(file, options={zstd.DecompressionParameter.window_log_max: window_log})
     if kind == "bz2":
         return bz2.BZ2File(file)
     return gzip.GzipFile(fileobj=file, mode="rb") if kind else source

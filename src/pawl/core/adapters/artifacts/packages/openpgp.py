@@ -1,7 +1,5 @@
 """Verify OpenPGP signatures with `gpgv`, as apt does."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import re

@@ -3,8 +3,6 @@
 The three come as packages or as standalone binaries. Other components are fetched as usual.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

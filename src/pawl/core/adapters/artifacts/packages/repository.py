@@ -8,8 +8,6 @@ its private network. A local directory is trusted because the operator configure
 Binaries in the packages are also compared with the upstream checksums that ship with pawl.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import hashlib
 import re

@@ -5,8 +5,6 @@ archive (https://rpm-software-management.github.io/rpm/manual/format_v4.html). A
 the requested files are written, and an ambiguous package is rejected entirely.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import struct

@@ -3,8 +3,6 @@
 `repodata/repomd.xml` points to the `primary` package list (createrepo_c, xml_dump_primary.c).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from xml.etree import ElementTree
@@ -68,5 +66,5 @@ def _parsed(text: bytes) -> ElementTree.Element:
     """Parse an XML document and return its root, or an empty element if the XML is invalid."""
     try:
         return ElementTree.fromstring(text)
-    except (ElementTree.ParseError, LookupError, ValueError):  # the last two: bad encodings
+    except ElementTree.ParseError, LookupError, ValueError:  # the last two: bad encodings
         return ElementTree.Element("nothing")

@@ -5,8 +5,6 @@ memory at each start, so the same file also works after a rollback. `containerd 
 the result of that conversion, which pawl checks before it stops anything.
 """
 
-from __future__ import annotations
-
 import logging
 import tomllib
 from collections.abc import Iterator, Mapping
@@ -124,7 +122,7 @@ async def configuration_errors(
     try:
         old = installed.out if installed.code == 0 else ""
         return tuple(compare_dumps(old, staged.out, version, defaults.out if is_upgrade else None))
-    except (tomllib.TOMLDecodeError, RecursionError):
+    except tomllib.TOMLDecodeError, RecursionError:
         return (f"`containerd config {verb}` did not print valid TOML.",)
 
 

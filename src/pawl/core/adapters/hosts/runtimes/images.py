@@ -10,8 +10,6 @@ Pinning a digest in the manifest would also constrain the kubelet. However, impo
 digest, and operators, kubeadm and other tools read the version from the tag.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from importlib import resources
 

@@ -5,8 +5,6 @@ Each edit is validated by parsing both texts completely: the documents must diff
 change and in nothing else. An edit that fails this comparison raises `ManifestError`.
 """
 
-from __future__ import annotations
-
 import json
 import posixpath
 from collections.abc import Sequence

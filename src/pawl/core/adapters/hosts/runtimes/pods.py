@@ -6,8 +6,6 @@ Only containers of the pod that the kubelet creates from the manifest are consid
 "kube-apiserver-NODE" in kube-system. Anyone who can create such a pod already controls the cluster.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections.abc import Mapping
@@ -104,7 +102,7 @@ class RuntimeState:
 def _decoded_images(text: str) -> list[Image]:
     try:
         return decode_json(base64.b64decode(text), _Images).images
-    except (msgspec.DecodeError, binascii.Error):
+    except msgspec.DecodeError, binascii.Error:
         return []  # The running versions are then unknown.
 
 

@@ -11,8 +11,6 @@ the binaries, verifies them against the plan's SHA-256 checksums and validates t
 This works because the official images contain the released binaries.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import posixpath

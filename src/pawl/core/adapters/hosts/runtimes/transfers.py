@@ -1,7 +1,5 @@
 """Transfer release files to a host. The host downloads them, and pawl uploads them if it cannot."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

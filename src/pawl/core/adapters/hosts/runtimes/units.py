@@ -7,8 +7,6 @@ that file and saves the previous binary in a version directory. It does the same
 Components that come from packages are installed with the host's package manager.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import posixpath
@@ -151,7 +149,7 @@ class Units:
             await self._hosts.guarded(
                 host, epoch, "commit", upload, final, stdin=checksums, timeout=self._timeouts.stage
             )
-        except (Unreachable, Fenced):
+        except Unreachable, Fenced:
             raise
         except StepFailed:
             await self._hosts.guarded(host, epoch, "remove", upload)

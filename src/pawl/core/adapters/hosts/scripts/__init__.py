@@ -1,7 +1,5 @@
 """Short shell scripts that run on hosts, and the shell functions that they share."""
 
-from __future__ import annotations
-
 from importlib import resources
 
 

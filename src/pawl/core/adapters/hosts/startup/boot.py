@@ -4,8 +4,6 @@ A setting that one of the administrator's boot scripts mentions is assumed to be
 script.
 """
 
-from __future__ import annotations
-
 import json
 import posixpath
 import re
@@ -119,7 +117,7 @@ def _containerd(stored: StoredState, host: Host, kubelet: Settings) -> Iterator[
 def _containerd_error(dump: str, host: Host, kubelet: Settings) -> str | None:
     try:
         disabled, settings = tomllib.loads(dump).get("disabled_plugins"), cri_settings(dump)
-    except (tomllib.TOMLDecodeError, RecursionError):
+    except tomllib.TOMLDecodeError, RecursionError:
         return "`containerd config dump` rejects the configuration"
     if isinstance(disabled, list) and any(name in disabled for name in ("cri", *CRI_PLUGINS)):
         return "disabled_plugins disables the CRI plugin of containerd"
@@ -137,7 +135,7 @@ def _containerd_error(dump: str, host: Host, kubelet: Settings) -> str | None:
 def _docker(stored: StoredState) -> Iterator[BootProblem]:
     try:
         json.loads(stored.text("docker").removeprefix("\ufeff") or "{}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         detail = "Docker's configuration is not valid JSON"
         yield BootProblem("config", "/etc/docker/daemon.json", detail, runtime="docker")
 

@@ -1,7 +1,5 @@
 """Check the certificates, keys and kubeconfigs that a component loads at startup."""
 
-from __future__ import annotations
-
 import base64
 import posixpath
 import re
@@ -213,7 +211,7 @@ def issuer_of(
     for candidate in sorted(candidates, key=lambda ca: ca.not_valid_after_utc, reverse=True):
         try:
             certificate.verify_directly_issued_by(candidate)
-        except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
             continue
         yield candidate
         return
@@ -224,7 +222,7 @@ def _parse(block: bytes) -> x509.Certificate | None:
         # System bundles contain roots with serial number 0, which the library warns about.
         with warnings.catch_warnings(action="ignore", category=CryptographyDeprecationWarning):
             return x509.load_pem_x509_certificate(block)
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return None
 
 
@@ -246,7 +244,7 @@ def _key_differs(certificate: x509.Certificate, key: File) -> bool:
     the host has no openssl, because the keys cannot be compared."""
     try:
         return load_pem_public_key(base64.b64decode(key.key)) != certificate.public_key()
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return False
 
 

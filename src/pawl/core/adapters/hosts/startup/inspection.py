@@ -1,8 +1,6 @@
 """Inspect the files that the components on a host need at startup, and add the results to the
 host's observed state."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 

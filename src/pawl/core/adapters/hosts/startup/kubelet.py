@@ -5,8 +5,6 @@ pkg/kubelet/certificate/bootstrap/bootstrap.go (credentials) and
 pkg/kubelet/cm/container_manager_linux.go (swap and kernel parameters).
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 

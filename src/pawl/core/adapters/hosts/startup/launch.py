@@ -1,7 +1,5 @@
 """Determine the flags that a component gets at its next start."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterable
 from dataclasses import dataclass

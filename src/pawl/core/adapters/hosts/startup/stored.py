@@ -1,7 +1,5 @@
 """Read the configuration that a host applies at boot, with the script `stored.sh`."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterator
 from importlib import resources

@@ -1,7 +1,5 @@
 """Summarize certificate authorities, so that trust can be compared between hosts."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from contextlib import suppress

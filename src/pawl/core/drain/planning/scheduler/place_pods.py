@@ -1,7 +1,5 @@
 """Finds a node for every pod that must move, in move order."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

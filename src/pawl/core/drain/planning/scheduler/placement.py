@@ -9,8 +9,6 @@ Existing pods count toward all topology rules. A cordoned node remains a domain 
 constraint, unless the constraint sets `nodeTaintsPolicy: Honor`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

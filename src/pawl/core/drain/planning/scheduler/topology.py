@@ -5,8 +5,6 @@ counters, and checking a node takes a few lookups. Pods that all rules treat ali
 `PodProfile`.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
