@@ -55,7 +55,7 @@ def test_waiver_of_a_retired_code_is_reported_as_unused(code: str, tmp_path: Pat
 
 
 def test_every_name_has_a_text_and_every_text_a_name() -> None:
-    assert list(texts()) == [code.name for code in Code]
+    assert sorted(texts()) == sorted(code.name for code in Code)
 
 
 def test_reference_page_is_up_to_date() -> None:

@@ -47,7 +47,7 @@ def strings(node: ast.AST) -> Iterator[tuple[int, str]]:
 
 TREES = {path.relative_to(SOURCE): ast.parse(path.read_text()) for path in SOURCE.rglob("*.py")}
 MESSAGES = [(f"{path}:{n}", text) for path, tree in TREES.items() for n, text in strings(tree)]
-MESSAGES += [(f"catalog.toml:{code.name}", code.remedy) for code in Code]
+MESSAGES += [(f"texts:{code.name}", code.remedy) for code in Code]
 
 
 def _is_code(node: ast.AST) -> bool:

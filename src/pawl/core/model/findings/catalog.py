@@ -1,7 +1,7 @@
 """The catalog of findings: the name, code, highest severity and traits of each.
 
-catalog.toml has the title, explanation and remedy of each name, and `make pages` generates
-docs/reference/findings.md from both files. A published code is never changed or reused: to remove
+`texts/` has the title, cost, explanation and remedy of each name, and `make pages` generates
+docs/reference/findings.md from both. A published code is never changed or reused: to remove
 a finding, move its code to `RETIRED`.
 """
 

@@ -64,11 +64,46 @@ class Trait(enum.Enum):
     """It is the inventory's hint about an API client. A plan uses the scan's evidence instead."""
 
 
+class Cost(enum.StrEnum):
+    """The worst result of a run that continues despite a finding."""
+
+    DATA = "data"
+    """Data is lost."""
+    PROTECTION = "protection"
+    """A protection ends, such as a backup, an admission policy or an authentication flag."""
+    OUTAGE = "outage"
+    """Requests fail, and the plan does not announce that."""
+    DOWNTIME = "downtime"
+    """Requests fail, and the plan announces that."""
+    DELAY = "delay"
+    """The run takes longer, or pawl stops it before any harm."""
+    UPKEEP = "upkeep"
+    """The operator has work to do after the run."""
+    NONE = "none"
+
+    @property
+    def is_loss(self) -> bool:
+        """Whether only a waiver may accept it. `--yes` and GitOps accept every warning."""
+        return self in (Cost.DATA, Cost.PROTECTION, Cost.OUTAGE)
+
+
 class Text(NamedTuple):
-    """A finding's table in catalog.toml, which describes these fields."""
+    """A finding's table in `texts/`, as Markdown. Run `make pages` after a change.
+
+    Attributes:
+        title: The heading in docs/reference/findings.md.
+        remedy: How to fix the cause. pawl prints it, unless the check has a more specific one.
+        cost: The `Cost` of accepting the finding at its highest severity.
+        warning_cost: The `Cost` in the cases in which a check lowers a blocker to a warning.
+        short_remedy: Printed instead of a remedy that is written for the reference page.
+        description: If the severity varies, it starts with the conditions in italics.
+        harm: What the finding prevents. Required for a blocker.
+    """
 
     title: str
     remedy: str
+    cost: str = ""
+    warning_cost: str = ""
     short_remedy: str = ""
     description: str = ""
     harm: str = ""
@@ -77,7 +112,9 @@ class Text(NamedTuple):
 @functools.cache
 def texts() -> dict[str, Text]:
     """Return the text of each finding by name."""
-    tables = tomllib.loads(Path(__file__).with_name("catalog.toml").read_text())
+    tables: dict[str, dict[str, str]] = {}
+    for file in Path(__file__).with_name("texts").glob("*.toml"):
+        tables |= tomllib.loads(file.read_text())
     return {name: Text(**table) for name, table in tables.items()}
 
 
