@@ -20,8 +20,9 @@ from pawl.core.adapters.kube import ApiKube, KubeClient, KubeReader
 from pawl.core.adapters.kube.pods import CORDONED_BY
 from pawl.core.adapters.kube.workloads import ApiWorkloads
 from pawl.core.model.settings.machines import HostConfig
-from pawl.core.ports.kube import Pod, ReplicaStatus
+from pawl.core.ports.kube import ReplicaStatus
 from pawl.core.ports.observer import ALL_PARTS
+from pawl.core.ports.pod import Pod
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.kube import SimKube
 from pawl.simulator.kubernetes.pods import TEMPLATE, Deployment, SimNode, SimPod

@@ -21,7 +21,7 @@ from pawl.core.model.facts import markers as marks
 from pawl.core.model.facts.cluster import Taint
 from pawl.core.model.kube.api_objects import BudgetPart
 from pawl.core.model.kube.facts import Workloads
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 from support.lab.scheduling_environment import Cluster, control_plane
 
 pytestmark = pytest.mark.anyio

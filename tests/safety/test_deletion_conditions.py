@@ -19,7 +19,7 @@ from pawl.core.model.facts.groups import Group, GroupProgress, GroupRole, Machin
 from pawl.core.model.findings import Code, Subject, finding
 from pawl.core.model.kube.facts import Volume, Workloads
 from pawl.core.model.plan import Target
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 from pawl.core.steps.groups import deletion_checks, ownership
 from pawl.core.steps.groups.control import GroupControl
 from pawl.core.steps.node_checks import DRAINED

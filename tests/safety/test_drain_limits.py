@@ -17,7 +17,8 @@ from pawl.core.model.events import Quarantined
 from pawl.core.model.plan import Step
 from pawl.core.model.rollout import Slot, StagingLimit
 from pawl.core.model.run_state import NODE_BOUND
-from pawl.core.ports.kube import Pod, ReplicaStatus
+from pawl.core.ports.kube import ReplicaStatus
+from pawl.core.ports.pod import Pod
 from support.sim.harness import virtual
 from support.sim.step_context import returning, step_context, use
 

@@ -15,7 +15,7 @@ from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState, StepState
 from pawl.core.model.settings.metrics import MetricsConfig
 from pawl.core.model.settings.policy import MetricChecksPolicy
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 from pawl.core.ports.watch import Upserted, WatchedNode
 from pawl.core.verify.analysis.checks import LAG_STEPS, MAX_LOOKBACK_SECONDS, MetricCheck
 from pawl.core.verify.analysis.series import Line, MetricComparison

@@ -17,7 +17,7 @@ from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.findings import Code, Subject, finding
 from pawl.core.model.kube import facts
 from pawl.core.model.kube.storage import StorageItem
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 from pawl.core.steps import node_checks
 from pawl.core.steps.node_checks import DRAINED, OUTDATED
 from support.cluster_states import cluster

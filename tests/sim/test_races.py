@@ -23,7 +23,8 @@ from pawl.core.model.events import (
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.policy import LimitConfig, PolicyConfig
-from pawl.core.ports.kube import EvictionResult, Pod
+from pawl.core.ports.kube import EvictionResult
+from pawl.core.ports.pod import Pod
 from pawl.simulator import observer
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.pods import Deployment

@@ -8,7 +8,7 @@ from pawl.core.model.events import StepStarted, Waiting
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.policy import LimitConfig
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.world import World

@@ -16,7 +16,7 @@ from pawl.core.model.facts import markers
 from pawl.core.model.findings import Severity
 from pawl.core.model.plan import Target
 from pawl.core.model.planned_change import PlannedChange
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.kubernetes.workloads import workload_facts

@@ -22,6 +22,7 @@ from pawl.app.runs.selection import new_run_id
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.actions import InstallAddOn, RepairComponent, UpgradeAddOns, UpgradeKubeProxy
 from pawl.core.model.actions.groups import GroupAction
+from pawl.core.model.commands import command
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.facts import stacked
 from pawl.core.model.facts.cluster import ClusterState
@@ -175,8 +176,8 @@ async def _plan_after_repair(
     cluster: Cluster, plan: Plan, origin: Origin, progress: Progress
 ) -> Plan | None:
     """Return the rest of a rollback, or None if nothing is left. See `continue_rollback`."""
-    command = f"{RollbackRequest.for_target(plan.target).command} --yes"
-    progress.on_message(f"Planning the rest. If pawl stops now, run `{command}`.")
+    suggested = f"{RollbackRequest.for_target(plan.target).command} --yes"
+    progress.on_message(f"Planning the rest. If pawl stops now, run `{suggested}`.")
     history = await _history_after_repair(cluster, plan, progress)
     if unneeded := repair.recovered(_repairs(plan), history.state):
         name, version = unneeded[0].component, unneeded[0].source
@@ -186,10 +187,10 @@ async def _plan_after_repair(
         )
         keep = f"To keep {version}, only check the cluster:\n    pawl status"
         if any(it.runs(history.state) == it.target != it.source for it in _repairs(plan)):
-            upgrade = f"pawl upgrade {'--etcd' if name == 'etcd' else '--to'} {version}"
+            upgrade = command(t"pawl upgrade {'--etcd' if name == 'etcd' else '--to'} {version}")
             keep = f"To return to {version} everywhere, once it is stable:\n    {upgrade}"
-        raise Refused([reason, keep, f"To roll back regardless:\n    {command}"])
-    repeat = f"Once this is fixed, continue the rollback:\n    {command}"
+        raise Refused([reason, keep, f"To roll back regardless:\n    {suggested}"])
+    repeat = f"Once this is fixed, continue the rollback:\n    {suggested}"
     try:
         rest = await _plan_again(cluster, history, plan.target, origin)
     except Refused as refused:

@@ -18,6 +18,7 @@ from itertools import takewhile
 import msgspec
 
 from pawl.core.formats.icalendar import icalendar
+from pawl.core.model.commands import command
 from pawl.core.model.durations import format_duration
 from pawl.core.model.plural import counted
 from pawl.core.model.settings.schedule import Schedule
@@ -311,7 +312,7 @@ def _next_step(context: _PolicyContext, current: str) -> NextStep:
         if target.end_of_life:
             ends = "ends" if _is_supported_on(now, target) else "ended"
             advice += f" Its support {ends} on {target.end_of_life}."
-        return NextStep(advice=advice, command=f"pawl plan --to {release}")
+        return NextStep(advice=advice, command=command(t"pawl plan --to {release}"))
     later = next(iter(context.newer_minors()), None)
     outlook = ""
     if later and context.ready(later) > now:
@@ -322,7 +323,7 @@ def _next_step(context: _PolicyContext, current: str) -> NextStep:
     is_old_enough = (context.patch_age_days(row) or 0) >= context.ages.patch
     if row.latest and is_old_enough and is_newer_patch(row.latest, current):
         advice = f"upgrade to the patch release {row.latest}.{outlook}"
-        return NextStep(advice=advice, command=f"pawl plan --to {row.latest}")
+        return NextStep(advice=advice, command=command(t"pawl plan --to {row.latest}"))
     return NextStep(advice=f"stay on {current}.{outlook}")
 
 

@@ -18,6 +18,7 @@ lazy from cyclopts import CycloptsError
 
 from pawl.cli import exit_codes, startup
 from pawl.cli.command_list import SUBCOMMANDS, print_overview
+from pawl.core.model.commands import suggestion
 from pawl.core.model.environment import SUDO_PASSWORD_VARIABLE
 from pawl.core.model.errors import Busy, ConfigError, Fenced, PawlError, Refused, Unreachable
 from pawl.core.model.pawl_version import __version__
@@ -208,7 +209,9 @@ def _usage_error(error: CycloptsError) -> str:
     message = str(error).strip()
     typed = " ".join((*(error.command_chain or ()), *(error.unused_tokens or ())[:1]))
     if typed in _INTENDED_COMMANDS:
-        message = f"Unknown command `{typed}`. Did you mean `pawl {_INTENDED_COMMANDS[typed]}`?"
+        message = suggestion(
+            t"Unknown command `{typed:raw}`. Did you mean `pawl {_INTENDED_COMMANDS[typed]:raw}`?"
+        )
     elif message.startswith("Unused Tokens"):
         extra = " ".join(error.unused_tokens or ())
         message = f"`{command}` got the unexpected argument `{extra}`; is an option name missing?"

@@ -7,6 +7,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from pawl.core.decision.cluster_status import COMPLETED, accept_command
+from pawl.core.model.commands import command
 from pawl.core.model.plan import Plan, RollbackPath, Step
 from pawl.core.model.run_state import ENDED, RunState
 from pawl.core.planning.render import describe_target
@@ -123,7 +124,7 @@ def _commands(
     if plan and not is_settled and (path := _rollback_path(tracked, plan, view)):
         first = "The run must be paused first. " if tracked.alive else ""
         purpose = f"{path.description} {first}This command previews the rollback:"
-        commands.append(Command("Rollback", purpose, f"pawl rollback {view.run}"))
+        commands.append(Command("Rollback", purpose, command(t"pawl rollback {view.run}")))
     if status.needs_attention and status.kind in ("aborted", *COMPLETED):
         purpose = "An accepted run no longer needs attention, or blocks other clusters:"
         commands.append(Command("Acceptance", purpose, accept_command(view.run)))

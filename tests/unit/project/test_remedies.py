@@ -31,7 +31,7 @@ SETTING = re.compile(r"(?<![\w./-])(?:policy|load_balancer|layout|probes)(?:\.[a
 
 
 def text_of(node: ast.AST) -> str | None:
-    if isinstance(node, ast.JoinedStr):
+    if isinstance(node, ast.JoinedStr | ast.TemplateStr):
         return "".join(text_of(part) or VALUE for part in node.values)
     return node.value if isinstance(node, ast.Constant) and isinstance(node.value, str) else None
 
@@ -101,6 +101,22 @@ def test_no_punctuation_is_attached_to_an_unquoted_command() -> None:
     attached = re.compile(rf"(?<!`)\bpawl (?:{NAMES})(?: [a-z]+)?(?: {argument})*[.,;)](?!\S)")
     assert attached.search(f"Approve it: pawl approve {VALUE} {VALUE}.")
     assert [place for place, text in MESSAGES if attached.search(text)] == []
+
+
+def test_no_suggested_command_interpolates_a_value_without_quoting_it() -> None:
+    programs = (
+        "aws|chmod|chown|cp|crictl|etcdctl|git|helm|journalctl|kops|kubeadm|kubectl|mkdir|mv|pawl|"
+        "rm|ssh|ssh-add|ssh-keygen|sudo|systemctl|terraform"
+    )
+    unquoted = re.compile(rf"`(?:{programs}) [^`]*{VALUE}")
+    assert unquoted.search(text_of(ast.parse('f"Run `rm {path}`."', mode="eval").body))
+    found = [
+        f"{path}:{node.lineno}"
+        for path, tree in TREES.items()
+        for node in ast.walk(tree)
+        if isinstance(node, ast.JoinedStr) and unquoted.search(text_of(node))
+    ]
+    assert found == [], "use `suggestion` from pawl.core.model.commands"
 
 
 def test_every_setting_in_a_message_exists() -> None:

@@ -7,6 +7,7 @@ from typing import Any
 
 from pawl.app.discovery.hosts import DiscoveredHost
 from pawl.core.adapters.hosts.reader import components_of
+from pawl.core.model.commands import suggestion
 from pawl.core.model.facts.survey import SurveyedComponent
 from pawl.core.model.settings.layout import COMPONENTS, STATIC_PODS, LayoutConfig
 
@@ -106,9 +107,11 @@ def _binary_entry(installation: SurveyedComponent) -> dict[str, str]:
     file = next((w for w in command if w.startswith("/") and w.endswith(f"/{name}")), None)
     if file is None or posixpath.basename(start[0]) in _SHELLS:
         raise ValueError(
-            f"it starts {start[0]} instead of the full path of the {name} binary. Set "
-            f"`ExecStart=/PATH/{name} FLAGS` with `systemctl edit --full {installation.unit}`, "
-            "which does not restart the service"
+            suggestion(
+                t"it starts {start[0]} instead of the full path of the {name} binary. Set "
+                t"`ExecStart=/PATH/{name:raw} FLAGS` with `systemctl edit --full "
+                t"{installation.unit}`, which does not restart the service"
+            )
         )
     if installation.read_only:
         raise ValueError(

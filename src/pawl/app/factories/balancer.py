@@ -3,13 +3,13 @@
 from pawl.core.model.endpoints import host_and_port
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.ports.balancer import Balancer
-lazy from pawl.app.session.complete import Session
+lazy from pawl.app.session.hosts import HostSession
 lazy from pawl.core.adapters.balancer import HaproxyBalancer, VirtualIpBalancer
 lazy from pawl.infra.aws.balancer import AwsBalancer
 lazy from pawl.infra.aws.targets import ClassicBalancer, TargetGroup
 
 
-def create_load_balancer(session: Session) -> Balancer | None:
+def create_load_balancer(session: HostSession) -> Balancer | None:
     """Return the load balancer adapter, or None if pawl does not control a load balancer."""
     config, port, hosts = session.config.load_balancer, session.config.api.port, session.hosts
 

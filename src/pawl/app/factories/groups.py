@@ -1,5 +1,6 @@
 """Build the driver and the publisher of each machine group."""
 
+from collections.abc import Mapping, Sequence
 from functools import partial
 
 from pawl.core.model.settings.groups import GroupConfig
@@ -14,10 +15,13 @@ from pawl.infra.kops.publisher import KopsPublisher
 from pawl.infra.publishers import Publisher
 from pawl.infra.terraform_cli.driver import TerraformDriver
 from pawl.infra.terraform_cli.publish import publish_asg
-lazy from pawl.app.session.hosts import HostSession
+from pawl.infra.terraform_cli.root_module import RootModule
+lazy from pawl.app.session.local import LocalSession
 
 
-def create_drivers(session: HostSession) -> dict[str, GroupDriver]:
+def create_drivers(
+    session: LocalSession, modules: Sequence[RootModule], publishers: Mapping[str, Publisher]
+) -> dict[str, GroupDriver]:
     """Return the drivers by group name, in the order of pawl.yaml."""
     config = session.config
     reader = GroupReader(session.aws, [group.asg for group in config.groups if group.asg])
@@ -25,7 +29,7 @@ def create_drivers(session: HostSession) -> dict[str, GroupDriver]:
     for group in config.groups:
         work_dir = session.state_dir / "groups" / group.name
         commands = _commands(session, group)
-        module = next((m for m in session.root_modules if group in m.groups), None)
+        module = next((m for m in modules if group in m.groups), None)
         if group.command:
             drivers[group.name] = CommandDriver(group, group.command, commands)
         elif module and not group.asg:
@@ -34,12 +38,12 @@ def create_drivers(session: HostSession) -> dict[str, GroupDriver]:
             publish = partial(publish_asg, module, group, work_dir)
             drivers[group.name] = AsgDriver(group, session.aws, publish, reader)
         else:
-            publisher = session.publishers.get(group.name, commands)
+            publisher = publishers.get(group.name, commands)
             drivers[group.name] = AsgDriver(group, session.aws, publisher.publish, reader)
     return drivers
 
 
-def create_publishers(session: HostSession) -> dict[str, Publisher]:
+def create_publishers(session: LocalSession) -> dict[str, Publisher]:
     """Return the publishers of the groups that have one, by group name."""
     publishers: dict[str, Publisher] = {}
     for group in session.config.groups:
@@ -56,7 +60,7 @@ def create_publishers(session: HostSession) -> dict[str, Publisher]:
     return publishers
 
 
-def _commands(session: HostSession, group: GroupConfig) -> GroupCommands:
+def _commands(session: LocalSession, group: GroupConfig) -> GroupCommands:
     work_dir = session.state_dir / "groups" / group.name
     return GroupCommands(
         group, session.path.resolve().parent, work_dir, session.child_environment()

@@ -15,11 +15,11 @@ from pawl.check.scan.storage_versions import AtRiskResource
 from pawl.core.adapters.etcd.members import client_url
 from pawl.core.adapters.kube.apiserver import api_server_url
 from pawl.core.model.facts.cluster import ClusterState
-lazy from pawl.app.session.complete import Session
+lazy from pawl.app.session.apis import ApiSession
 
 
 def scan_source(
-    session: Session, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs
+    session: ApiSession, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs
 ) -> ScanSource:
     """Return the data source for `pawl check scan`, using `state` to locate the audit logs."""
     return LiveScan(
@@ -31,13 +31,13 @@ def scan_source(
     )
 
 
-def object_source(session: Session, state: ClusterState, host: str) -> ObjectSource:
+def object_source(session: ApiSession, state: ClusterState, host: str) -> ObjectSource:
     """Return a reader of the objects that the API server on `host` serves."""
     url = dict(_servers(session)).get(host, "")
     return LiveObjects(session.list_client, url, _storage_reader(session, state))
 
 
-def _storage_reader(session: Session, state: ClusterState) -> StorageVersionReader | None:
+def _storage_reader(session: ApiSession, state: ClusterState) -> StorageVersionReader | None:
     config, inventory = session.config, session.inventory
     flags = (h.component("kube-apiserver").flags for h in state.hosts if "control-plane" in h.roles)
     store = storage_versions.layout_from_flags(next(filter(None, flags), ()))
@@ -50,7 +50,7 @@ def _storage_reader(session: Session, state: ClusterState) -> StorageVersionRead
 
 
 def inventory_source(
-    session: Session, state: ClusterState | None, logs: AuditLogs, *, clients: bool
+    session: ApiSession, state: ClusterState | None, logs: AuditLogs, *, clients: bool
 ) -> InventorySource:
     """Return the data source for `pawl check inventory`.
 
@@ -73,7 +73,7 @@ def inventory_source(
     )
 
 
-def _servers(session: Session) -> list[tuple[str, str]]:
+def _servers(session: ApiSession) -> list[tuple[str, str]]:
     """Return the host name and direct URL of each API server."""
     if not session.config.api.direct:
         return [("the endpoint", session.config.api.endpoint.rstrip("/"))]
@@ -81,7 +81,7 @@ def _servers(session: Session) -> list[tuple[str, str]]:
     return [(h.name, api_server_url(h, port)) for h in session.inventory.with_role("control-plane")]
 
 
-def _logs(session: Session, state: ClusterState | None, logs: AuditLogs) -> AuditLogReader:
+def _logs(session: ApiSession, state: ClusterState | None, logs: AuditLogs) -> AuditLogReader:
     """Return the audit logs of the API servers in `state`, plus the user-supplied log files."""
     flags = _api_flags(session, state) if state else {}
     host_paths = {host.name: host.audit_log for host in state.hosts} if state else {}
@@ -93,7 +93,7 @@ def _logs(session: Session, state: ClusterState | None, logs: AuditLogs) -> Audi
     )
 
 
-def _api_flags(session: Session, state: ClusterState) -> dict[str, tuple[str, ...]]:
+def _api_flags(session: ApiSession, state: ClusterState) -> dict[str, tuple[str, ...]]:
     """Return the kube-apiserver flags of each reachable control plane host."""
     reachable = {h.name: h for h in state.hosts if h.reachable}
     names = [h.name for h in session.inventory.with_role("control-plane")]

@@ -25,6 +25,7 @@ from pawl.app.runs.progress import SILENT, Progress, RunResult
 from pawl.app.runs.unfinished_run import close_superseded_run
 from pawl.core.decision.rehearsal_policy import needs_rehearsal
 from pawl.core.engine.run_journal import read_run_state
+from pawl.core.model.commands import suggestion
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import Aborted, RunEnded
 from pawl.core.model.plan import Plan
@@ -143,9 +144,9 @@ async def apply_merged(
             probe=probe,
         )
         if result.done and revert.irreversible:
-            outcome = (
-                f"Run {result.run} has rolled back the other changes. Merge the versions that etcd "
-                f"and the API servers now run, or see `pawl rollback {revert.run}`."
+            outcome = suggestion(
+                t"Run {result.run} has rolled back the other changes. Merge the versions that "
+                t"etcd and the API servers now run, or see `pawl rollback {revert.run}`."
             )
             raise Refused([*revert.irreversible, outcome])
     elif revert:

@@ -3,6 +3,7 @@
 from pawl.app.gitops import versions_file
 from pawl.app.gitops.versions_file import DesiredVersions
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
+from pawl.core.model.commands import suggestion
 from pawl.core.model.events import Approved
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED
@@ -36,13 +37,11 @@ def conflicting_run_errors(journal: Journal, desired: DesiredVersions) -> tuple[
     if run_target == versions_file.pinned_releases(desired) or plan.target.requested == desired:
         return ()
     return (
-        f"run {run} to {versions_file.format_versions(run_target)} is unfinished, but the "
-        "versions file "
-        "specifies "
-        f"{versions_file.format_versions(desired)}. Let that run finish, roll it back (pawl "
-        "rollback "
-        f"{run}), or abort "
-        f"it (`pawl runs abort {run}`)",
+        suggestion(
+            t"run {run} to {versions_file.format_versions(run_target)} is unfinished, but the "
+            t"versions file specifies {versions_file.format_versions(desired)}. Let that run "
+            t"finish, roll it back (pawl rollback {run}), or abort it (`pawl runs abort {run}`)"
+        ),
     )
 
 

@@ -7,6 +7,7 @@ from pawl.app.gitops import history
 from pawl.app.gitops.versions_file import DesiredVersions
 from pawl.app.rollback_selection import rehearsal_blocker, select_rollback
 from pawl.app.rollbacks.history import History, read_history
+from pawl.core.model.commands import suggestion
 from pawl.core.model.errors import Refused
 from pawl.core.model.findings import Code
 from pawl.core.model.plan import KEEP, Plan, Target
@@ -106,9 +107,9 @@ async def _revert(
     )
     plan = (await select_rollback(cluster, past, request)).plan
     if irreversible and plan is None:
-        remedy = (
-            f"Run {run} is unchanged. Keep its versions in Git, or run "
-            f"`pawl rollback {run}` to list the remaining rollback paths."
+        remedy = suggestion(
+            t"Run {run} is unchanged. Keep its versions in Git, or run `pawl rollback {run}` "
+            t"to list the remaining rollback paths."
         )
         raise Refused([*irreversible, remedy])
     return Revert(

@@ -18,6 +18,7 @@ from pawl.check.rollback.versions import Downgrade
 from pawl.core.adapters.etcd.snapshot import verified_checksum
 from pawl.core.decision.rehearsal_policy import control_plane_hops
 from pawl.core.engine.run_journal import APPROVALS
+from pawl.core.model.commands import suggestion
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import Refused, Unreachable
 from pawl.core.model.events import Rehearsed
@@ -205,8 +206,10 @@ def _require_planned_versions(plan: Plan, state: ClusterState) -> None:
         if new := set(running.get(name, ())) - set(plan.source.versions.get(name, ())):
             raise Refused(
                 [
-                    f"{name} runs {', '.join(sorted(new))}, which it did not when plan "
-                    f"{plan.digest[:12]} was created. Create a new plan with "
-                    f"`pawl plan {plan.target.options}`, and rehearse that."
+                    suggestion(
+                        t"{name} runs {', '.join(sorted(new))}, which it did not when plan "
+                        t"{plan.digest[:12]} was created. Create a new plan with `pawl plan "
+                        t"{plan.target.options:raw}`, and rehearse that."
+                    )
                 ]
             )

@@ -36,7 +36,9 @@ async def with_forced_restarts(cluster: Cluster, plan: Plan, state: ClusterState
     if can_emulate:
         advice = "The emulation comes first, and pawl stops if the pod is still rejected then."
     elif not plan.is_repair and early_emulation.is_available(state, plan.target):
-        advice = f"If the upgrade broke a webhook, run `{early_emulation.command(plan.target)}`."
+        advice = (
+            f"If the upgrade broke a webhook, run `{early_emulation.emulate_command(plan.target)}`."
+        )
     announced = {each.workload for each in plan.downtime}
     downtime = (
         AnnouncedDowntime(workload=each.workload, cause="controller", seconds=RESTART_SECONDS)

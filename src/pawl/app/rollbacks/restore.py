@@ -12,6 +12,7 @@ from pawl.app.rollbacks.history import journal_run
 from pawl.app.rollbacks.planning import plan_for_target
 from pawl.app.snapshots.etcd_data import served_revision
 from pawl.core.engine import plan_records
+from pawl.core.model.commands import suggestion
 from pawl.core.model.errors import Refused
 from pawl.core.model.events import BackupRecord
 from pawl.core.model.facts.cluster import ClusterState
@@ -146,9 +147,9 @@ def _target_before_restore(upgrade: Plan, view: RunState, state: ClusterState, s
         elif newest <= minor + 1:
             only += ("controllers",)
         elif min(served) < newest:  # The restored binary would reject the emulation flag.
-            reason = (
-                f"{Code.NO_ROLLBACK} The upgrade to {newest} is not finalized. Revert it first "
-                f"with `pawl rollback {view.run}`."
+            reason = suggestion(
+                t"{Code.NO_ROLLBACK} The upgrade to {newest} is not finalized. Revert it "
+                t"first with `pawl rollback {view.run}`."
             )
             raise Refused([reason])
     previous = replace(previous_versions(records[::-1], release), templates={})

@@ -6,6 +6,7 @@ from pathlib import Path
 from pawl.core import user_files
 from pawl.core.decision import approvals
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
+from pawl.core.model.commands import suggestion
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.plan import ForeignPlan, Plan, decode
 from pawl.core.model.run_state import ENDED, RunState
@@ -90,10 +91,12 @@ def _default_plan(journal: Journal, runs: tuple[str, ...]) -> Plan:
         if approved:
             raise Refused(
                 [
-                    f"run {runs[0]} is unfinished, and plan {approved[:12]} was approved after it. "
-                    f"Choose one: `pawl run {runs[0]}` or `pawl run {approved[:12]}`. Before "
-                    "running the new plan, revert the old run's temporary changes with "
-                    "`pawl runs abort`."
+                    suggestion(
+                        t"run {runs[0]} is unfinished, and plan {approved[:12]} was approved "
+                        t"after it. Choose one: `pawl run {runs[0]}` or `pawl run "
+                        t"{approved[:12]}`. Before running the new plan, revert the old run's "
+                        t"temporary changes with `pawl runs abort`."
+                    )
                 ]
             )
         return plan_to_resume(journal, view)
@@ -104,7 +107,7 @@ def _default_plan(journal: Journal, runs: tuple[str, ...]) -> Plan:
     upgrade = next((plan.digest for plan in runnable if not plan.is_rollback), "")
     advice = "create one with `pawl plan --to VERSION`"
     if upgrade:
-        advice = f"approve the latest plan with `pawl approve {upgrade[:12]}`"
+        advice = suggestion(t"approve the latest plan with `pawl approve {upgrade[:12]}`")
     raise PawlError(f"nothing to run: no run is unfinished and no new plan is approved; {advice}")
 
 

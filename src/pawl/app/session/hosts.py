@@ -36,7 +36,7 @@ class HostSession(LocalSession):
 
     @cached_property
     def groups(self) -> Mapping[str, GroupDriver]:
-        return create_drivers(self)
+        return create_drivers(self, self.root_modules, self.publishers)
 
     @cached_property
     def publishers(self) -> Mapping[str, Publisher]:

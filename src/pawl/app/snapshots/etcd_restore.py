@@ -11,7 +11,6 @@ A restore is not a plan, because it never resumes at a step: until etcd is verif
 starts over with the members that exist then.
 """
 
-import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -29,6 +28,7 @@ from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.engine.concurrent import with_background_task
 from pawl.core.engine.fence import Fence
 from pawl.core.engine.identity import holder_identity, known_dead
+from pawl.core.model.commands import command, suggestion
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.errors import PawlError, Refused, StepFailed, Unreachable
 from pawl.core.model.events import BackupRecord
@@ -94,15 +94,14 @@ async def roll_back(
             [f"{file} is not the snapshot that run {record.run} took. Restore the original file."]
         )
     abort_upgrade_run(session, record.run, by)
-    report(
-        f"If pawl stops after the outage has begun, run: pawl etcd restore {shlex.quote(str(file))}"
-    )
+    again = command(t"pawl etcd restore {file}")
+    report(f"If pawl stops after the outage has begun, run: {again}")
     result = await run(session, prepared, report)
     if not outages.has_outage(prepared.state):
         return result
-    remaining = (
-        "The control plane was down, so the nodes were not rolled back first. Run "
-        f"`pawl rollback {record.run} --yes`."
+    remaining = suggestion(
+        t"The control plane was down, so the nodes were not rolled back first. Run `pawl "
+        t"rollback {record.run} --yes`."
     )
     return replace(result, warnings=(*result.warnings, remaining))
 
@@ -234,7 +233,7 @@ class _Restore:
         is_verified = self._attempt.verified
         if self._attempt.versions and self._file.read():  # `pawl rollback` needs the API.
             option = " --finish" if is_verified else ""
-            return f"`pawl etcd restore {shlex.quote(str(self._snapshot.file))}{option}`"
+            return suggestion(t"`pawl etcd restore {self._snapshot.file}{option:raw}`")
         return "the same command with --finish" if is_verified else "the same command again"
 
     def _missed_kubelets(self) -> list[str]:

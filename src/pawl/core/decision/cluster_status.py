@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from pawl.core.decision import approvals
 from pawl.core.decision.activity import MAX_STEPS
 from pawl.core.decision.rehearsal_policy import rehearsal_blocker
+from pawl.core.model.commands import command, suggestion
 from pawl.core.model.events import PlanCanceled, StopObserved
 from pawl.core.model.holder import describe_holder
 from pawl.core.model.plan import ForeignPlan, Plan
@@ -155,7 +156,7 @@ def unreadable(why: str) -> ClusterStatus:
 
 def accept_command(run: str) -> str:
     """Return the command with which an operator accepts the problems of a run."""
-    return f"pawl approve {run} --reason REASON"
+    return command(t"pawl approve {run} --reason REASON")
 
 
 def _without_plan(facts: ClusterFacts) -> ClusterStatus:
@@ -167,24 +168,24 @@ def _without_plan(facts: ClusterFacts) -> ClusterStatus:
             why = f"Plan {canceled.digest[:8]} was canceled by {canceled.by}: {canceled.why}"
         return ClusterStatus(kind="idle", why=why, command="pawl plan --to VERSION")
     kind: Kind = "done"
-    why, command = view.verdict or view.outcome_why, ""
+    why, suggested = view.verdict or view.outcome_why, ""
     if view.outcome == "aborted":
-        kind, command = "aborted", "pawl status"
+        kind, suggested = "aborted", "pawl status"
     elif facts.runner.presence == "executing":
         kind, why = "running", "All steps are done. The final checks are running."
     elif view.has_problems:
-        kind, command = "problems", f"pawl report {view.run}"
+        kind, suggested = "problems", command(t"pawl report {view.run}")
     elif facts.runner.error and facts.stop and not view.verdict:  # Old runs have neither record.
-        kind, command = "problems", f"pawl report {view.run}"
+        kind, suggested = "problems", command(t"pawl report {view.run}")
         why = f"All steps are done, but the run has no verdict. {facts.runner.error}"
     elif view.is_rollback:
         kind, why = "rolled-back", view.verdict or "The upgrade was rolled back."
     elif _mixed_versions(facts.stop):
-        kind, command = "mixed", "pawl status"
+        kind, suggested = "mixed", "pawl status"
     return ClusterStatus(
         kind=kind,
         why=why,
-        command=command,
+        command=suggested,
         plan=view.plan,
         run=view.run,
         is_rollback=view.is_rollback,
@@ -262,15 +263,15 @@ def _stopped_for_approval(plan: Plan | None, view: RunState) -> bool:
 def _awaiting_approval(
     plan: Plan, view: RunState, pending: dict[str, str], policy: PolicyConfig
 ) -> ClusterStatus:
-    name, command = next(iter(pending)), f"pawl approve {plan.digest[:12]}"
+    name, suggested = next(iter(pending)), command(t"pawl approve {plan.digest[:12]}")
     if name != "plan":
         step = next(step for step in plan.steps if step.approval == name)
-        why, command = approvals.approval_reason(step), f"{command} {name}"
+        why, suggested = approvals.approval_reason(step), f"{suggested} {name}"
     elif blocker := rehearsal_blocker(plan, view, policy):
         why = blocker
     else:
         why = f"The {'rollback' if plan.is_rollback else 'plan'} needs an approval."
-    return ClusterStatus(kind="approval", why=why, command=command)
+    return ClusterStatus(kind="approval", why=why, command=suggested)
 
 
 def _without_execution(
@@ -342,7 +343,9 @@ def _concerns(facts: ClusterFacts) -> tuple[str, ...]:
         verb = "were" if len(stop.down) > 1 else "was"
         concerns.append(f"{abbreviate(stop.down)} {verb} still down when the run stopped.")
     elif latest.has_problems and latest.run != facts.view.run:  # The next plan hides its verdict.
-        concerns.append(f"The previous run had problems: see `pawl report {latest.run}`.")
+        concerns.append(
+            suggestion(t"The previous run had problems: see `pawl report {latest.run}`.")
+        )
     if latest.outcome not in ENDED:  # The versions of an unfinished run are mixed by design.
         if latest.run != facts.view.run:
             concerns.append(f"Run {latest.run} is unfinished. The rollback ends it.")
@@ -356,9 +359,9 @@ def _concerns(facts: ClusterFacts) -> tuple[str, ...]:
 def _successor_concern(facts: ClusterFacts) -> str:
     digest = facts.successor[:12]
     if facts.view.run:
-        return (
-            f"Rollback {digest} is approved, but no operator has started it. "
-            f"To end this run with it: `pawl run {digest}`"
+        return suggestion(
+            t"Rollback {digest} is approved, but no operator has started it. To end this run "
+            t"with it: `pawl run {digest}`"
         )
     return (
         f"The newer plan {digest} is approved, but a process still waits to start this plan. "

@@ -1,8 +1,7 @@
 """Decides how a run continues when workers join, are deleted or become unavailable."""
 
-import shlex
-
 from pawl.core.model.actions import Soak
+from pawl.core.model.commands import suggestion
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.run_state import RunState
@@ -83,9 +82,9 @@ def verification_blocker(
     if not down:
         return None
     problems = " ".join(f"Node {w.node} {w.problem} after this run changed it." for w in down)
-    return (
-        f"{problems} The change may be the cause. Repair the node or run `kubectl delete node "
-        f"{shlex.join(w.node for w in down)}`, then run `pawl run`."
+    return suggestion(
+        t"{problems} The change may be the cause. Repair the node or run `kubectl delete node "
+        t"{[w.node for w in down]}`, then run `pawl run`."
     )
 
 
@@ -137,8 +136,10 @@ def dead_worker_advice(plan: Plan, view: RunState, state: ClusterState, config: 
     }
     if not dead:
         return excluded.refusal
-    names, nodes = ", ".join(dead.values()), shlex.join(dead)
+    names, nodes = ", ".join(dead.values()), list(dead)
     return (
-        f"{excluded.refusal} To continue without the unreachable {names}: run `kubectl delete node "
-        f"{nodes}`, then `pawl run`."
+        suggestion(
+            t"{excluded.refusal} To continue without the unreachable {names}: run `kubectl delete "
+            t"node {nodes}`, then `pawl run`."
+        )
     ).lstrip()

@@ -10,6 +10,7 @@ from urllib.parse import quote
 import msgspec
 
 from pawl.core.decision.cluster_status import COMPLETED, ClusterStatus
+from pawl.core.model.commands import command
 from pawl.core.model.notification import Notification
 from pawl.core.model.run_state import RunState, resume_command
 from pawl.core.model.settings.notifiers import NotifierConfig
@@ -55,30 +56,32 @@ class RunNotification(Notification, frozen=True, kw_only=True):
 def alert_for(status: ClusterStatus, view: RunState) -> RunAlert | None:
     """Return the event to notify operators of, based on a cluster's upgrade status, or None if the
     cluster needs no attention."""
-    plan, run, command = status.plan[:12], status.run, status.command
+    plan, run, suggested = status.plan[:12], status.run, status.command
     if status.kind == "approval":
         name = status.pending_approvals[0]
         return RunAlert(
-            key=f"{plan} {name}", status=f"waits for the approval {name}", command=command
+            key=f"{plan} {name}", status=f"waits for the approval {name}", command=suggested
         )
     if status.kind == "approved":
         what = f"has an approved {'rollback' if status.is_rollback else 'plan'} that has not begun"
-        return RunAlert(key=f"{plan} approved", status=what, command=command)
+        return RunAlert(key=f"{plan} approved", status=what, command=suggested)
     if status.kind == "aborted" and status.needs_attention:
         what = "needs attention after an abort"
-        return RunAlert(key=f"{run} aborted", status=what, command=command)
+        return RunAlert(key=f"{run} aborted", status=what, command=suggested)
     if status.kind in COMPLETED:
         key = f"{run} {'problems' if status.kind == 'problems' else 'done'}"
-        return RunAlert(key=key, status=_RESULTS[status.kind], command=f"pawl report {run}")
+        return RunAlert(
+            key=key, status=_RESULTS[status.kind], command=command(t"pawl report {run}")
+        )
     if not (run or plan) or status.kind not in ("paused", "failed", "stopped"):
         return None
-    command = command or resume_command(run or plan)
+    suggested = suggested or resume_command(run or plan)
     if not run:
-        return RunAlert(key=f"{plan} stopped", status="cannot start", command=command)
+        return RunAlert(key=f"{plan} stopped", status="cannot start", command=suggested)
     if status.kind == "stopped":
-        return RunAlert(key=f"{run} stopped {view.epoch}", status="has stopped", command=command)
+        return RunAlert(key=f"{run} stopped {view.epoch}", status="has stopped", command=suggested)
     what = "has failed" if status.kind == "failed" else "is paused"
-    return RunAlert(key=f"{run} {status.kind} {view.resumes}", status=what, command=command)
+    return RunAlert(key=f"{run} {status.kind} {view.resumes}", status=what, command=suggested)
 
 
 def notification(

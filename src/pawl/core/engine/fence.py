@@ -21,6 +21,7 @@ import anyio
 from pawl.core.engine.election import LEASE_SECONDS, Election, LeaseHeld
 from pawl.core.engine.election import NAME as LEASE
 from pawl.core.engine.lease_watch import LEASE_POLL_SECONDS, LeaseWatch
+from pawl.core.model.commands import suggestion
 from pawl.core.model.errors import Fenced, PawlError, Refused, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import epochs
 from pawl.core.model.facts.groups import GroupProgress
@@ -401,9 +402,10 @@ def _invalid_epoch_error(rejection: Fenced) -> Temporary:
     """Return the error for a host that stores a fencing token (epoch) that no pawl process can have
     used."""
     return Temporary(
-        f"{rejection.host} rejects commands because it stores the epoch {rejection.epoch}, which "
-        "no pawl "
-        "process of this cluster has used. pawl cannot change this host until you run "
-        f"`rm {rejection.file}` on {rejection.host}.",
+        suggestion(
+            t"{rejection.host} rejects commands because it stores the epoch {rejection.epoch}, "
+            t"which no pawl process of this cluster has used. pawl cannot change this host until "
+            t"you run `rm {rejection.file}` on {rejection.host}."
+        ),
         5.0,
     )

@@ -6,13 +6,13 @@ back a run. Workers' records are never read, because a worker is less trusted th
 plane. If pawl has no SSH access to any such host, a ConfigMap in kube-system has the records.
 """
 
-import shlex
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import get_args
 
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.engine.concurrent import gather
+from pawl.core.model.commands import suggestion
 from pawl.core.model.errors import PawlError, Unreachable
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, digest_of
@@ -140,10 +140,12 @@ async def _read(ports: ClusterPorts, digest: str) -> set[PlanStatus]:
 
 def manual_record_command(ports: ClusterPorts, plan: Plan) -> str:
     """Return the command with which an operator restores a plan's record, and where to run it."""
-    digest, path = digest_of(plan), shlex.quote(f"{ports.config.layout.epoch_file}.plans")
+    digest, path = digest_of(plan), f"{ports.config.layout.epoch_file}.plans"
     if hosts := _configured_hosts(ports):
-        return f"`mkdir -p {path} && echo ended > {path}/{digest}` as root on {min(hosts)}"
-    return (
-        f"`kubectl -n kube-system create configmap {CONFIG_MAP}; kubectl -n kube-system patch "
-        f"""configmap {CONFIG_MAP} -p '{{"data":{{"{digest}":"ended"}}}}'`"""
+        return suggestion(
+            t"`mkdir -p {path} && echo ended > {path}/{digest}` as root on {min(hosts)}"
+        )
+    return suggestion(
+        t"`kubectl -n kube-system create configmap {CONFIG_MAP}; kubectl -n kube-system patch "
+        t'configmap {CONFIG_MAP} -p \'{{"data":{{"{digest}":"ended"}}}}\'`'
     )

@@ -8,7 +8,8 @@ import anyio
 from pawl.core.model.errors import PawlError
 from pawl.core.model.redaction import redact
 from pawl.core.model.text import single_line
-from pawl.core.ports.kube import Kube, Pod
+from pawl.core.ports.kube import Kube
+from pawl.core.ports.pod import Pod
 
 MAX_PODS = 3
 MAX_LENGTH = 400

@@ -10,6 +10,7 @@ from pawl.core.engine.run_scope import RunScope
 from pawl.core.engine.step_runner import StepRunner
 from pawl.core.model import events
 from pawl.core.model.actions import STAGING_ACTIONS, StageImages
+from pawl.core.model.commands import suggestion
 from pawl.core.model.errors import ArtifactError, StepFailed, Unreachable
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.plural import abbreviate, counted
@@ -71,6 +72,8 @@ async def prepare(run: RunScope, steps: StepRunner, stage: Stage) -> tuple[str, 
             "Fix the cause, then run `pawl run --prepare` again. No run has started."
         )
     return "done", (
-        f"The binaries and images are staged, and nothing was restarted.{note} To upgrade, run "
-        f"`pawl run {run.plan.digest[:12]}`."
+        suggestion(
+            t"The binaries and images are staged, and nothing was restarted.{note} To upgrade, "
+            t"run `pawl run {run.plan.digest[:12]}`."
+        )
     )

@@ -16,6 +16,7 @@ import msgspec
 from pawl.core.model.actions import AnyAction, Finalization, RepairMachine, StageBinaries
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.changes import AnnouncedChange
+from pawl.core.model.commands import command, suggestion
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.effect_descriptions import STEP_TITLES
 from pawl.core.model.facts.cluster import ClusterState, Host, Node
@@ -217,7 +218,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def command(self) -> str:
         """Return the command that creates a plan for this target."""
-        return f"pawl plan {self.options}"
+        return command(t"pawl plan {self.options:raw}")
 
     @property
     def options(self) -> str:
@@ -458,10 +459,10 @@ class ForeignPlan(Plan, frozen=True, kw_only=True):
         command = "pawl rollback" if self.is_rollback else self.target.command
         if not run:
             return f"Plan {self.digest[:12]} {cause}. Create a new plan with `{command}`."
-        return (
-            f"This version of pawl cannot resume run {run}: its plan {cause}. Revert the run's "
-            f"temporary changes with `pawl runs abort {run}`, then plan the remaining work with "
-            f"`{command}`."
+        return suggestion(
+            t"This version of pawl cannot resume run {run}: its plan {cause}. Revert the "
+            t"run's temporary changes with `pawl runs abort {run}`, then plan the remaining "
+            t"work with `{command:raw}`."
         )
 
 

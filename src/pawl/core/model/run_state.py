@@ -9,6 +9,7 @@ import msgspec
 
 from pawl.core.model.actions.action import Action
 from pawl.core.model.actions.groups import SUCCESSORS
+from pawl.core.model.commands import command
 from pawl.core.model.pod_network import NodeResult
 from pawl.core.model.rehearsal import Rehearsal, Verdict
 
@@ -230,4 +231,4 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
 
 def resume_command(run: str, *, aborted: bool = False) -> str:
     """Return the command that continues a stopped run, or that completes its abort."""
-    return f"pawl runs abort {run}" if aborted else f"pawl run {run}"
+    return command(t"pawl runs abort {run}") if aborted else command(t"pawl run {run}")

@@ -7,12 +7,12 @@ member, a version skew violation or a full disk, cannot be waived.
 
 import fnmatch
 import re
-import shlex
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Protocol
 
 import msgspec
 
+from pawl.core.model.commands import command
 from pawl.core.model.dates import is_iso_date
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.findings import Code, Finding, Trait, finding
@@ -62,7 +62,7 @@ def _waive_command(blockers: Sequence[Finding]) -> str:
     for code, subject in dict.fromkeys((each.code, each.subject) for each in blockers):
         # The subject comes from the cluster. It must not be a wildcard, an option or shell syntax.
         words += [code, re.sub(r"[*?[]|^-", r"[\g<0>]", subject)]
-    return f"pawl check waive {shlex.join(words)} --reason TEXT"
+    return command(t"pawl check waive {words} --reason TEXT")
 
 
 class Waivable(Protocol):

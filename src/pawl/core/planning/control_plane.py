@@ -22,6 +22,7 @@ the kubelet (see `control_plane_nodes`).
 from pawl.core.model.actions import FinalizeApiServer, UpgradeApiServer
 from pawl.core.model.actions.checkpoints import CheckpointCondition
 from pawl.core.model.actions.controllers import CONTROLLERS
+from pawl.core.model.commands import suggestion
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller, Node
 from pawl.core.model.facts.effective_version import effective_api_server_minor
@@ -68,9 +69,11 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
         # An outdated job that requests an old version must not downgrade the cluster.
         draft.refuse(
             downgrade_blocker(draft.state, target.minor_line)
-            or f"An API server already serves a minor version newer than {target.minor_line}, so "
-            "the old binary might not be able to read all stored data. Run `pawl rollback --to "
-            f"{target}`, which checks that first.",
+            or suggestion(
+                t"An API server already serves a minor version newer than {target.minor_line}, so "
+                t"the old binary might not be able to read all stored data. Run `pawl rollback "
+                t"--to {target}`, which checks that first."
+            ),
             Code.NO_DOWNGRADE,
         )
         return

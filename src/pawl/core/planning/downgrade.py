@@ -7,6 +7,7 @@ observed state with the target, so it does not matter which tool upgraded the cl
 
 from pawl.core.model.actions import BackupEtcd, CheckRollbackReadiness, MaintainNode, UntaintNodes
 from pawl.core.model.actions.maintenance import Maintenance
+from pawl.core.model.commands import suggestion
 from pawl.core.model.facts import machines, markers
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.facts.groups import Group, GroupRole
@@ -121,9 +122,9 @@ def _blocker(draft: Draft, release: Version) -> str | None:
     if not (servers := rollback_limits.api_server_versions(state)):
         return "Cannot determine the version of any API server. Check `pawl status`."
     if release > max(servers):
-        return (
-            f"The API servers run {max(servers)}, so the change to {release} is an upgrade. Run "
-            f"`pawl upgrade --to {release}`."
+        return suggestion(
+            t"The API servers run {max(servers)}, so the change to {release} is an upgrade. "
+            t"Run `pawl upgrade --to {release}`."
         )
     # After a repair, the API servers are already old, but the nodes must still follow.
     needs_nodes = rollback_limits.has_served_newer(state, minor) or not draft.includes("nodes")
@@ -139,9 +140,9 @@ def _blocker(draft: Draft, release: Version) -> str | None:
         if not (machines.is_in_group(state, node) and state.api_server(node.host))
     ]
     if excluded:
-        return (
-            f"The kubelet of {abbreviate(excluded)} would be newer than the API servers. To "
-            f"include every node, run `pawl rollback --to {release}`."
+        return suggestion(
+            t"The kubelet of {abbreviate(excluded)} would be newer than the API servers. To "
+            t"include every node, run `pawl rollback --to {release}`."
         )
     return None
 

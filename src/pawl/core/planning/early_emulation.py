@@ -8,6 +8,7 @@ allow (KEP-4330), so the operator must choose it with `pawl rollback --emulate`.
 from collections.abc import Iterator
 
 from pawl.core.model.actions import CheckNodeHealth
+from pawl.core.model.commands import command, suggestion
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code, Finding, finding
@@ -43,8 +44,8 @@ def is_available(state: ClusterState, target: Target) -> bool:
     return rollback_limits.serves_newer(state, release.minor_line) and not _obstacle(state, release)
 
 
-def command(target: Target) -> str:
-    return f"pawl rollback --to {target.kubernetes} --emulate"
+def emulate_command(target: Target) -> str:
+    return command(t"pawl rollback --to {target.kubernetes} --emulate")
 
 
 def plan_early_emulation(draft: Draft, release: Version) -> None:
@@ -92,14 +93,16 @@ def warnings(draft: Draft, state: ClusterState) -> Iterator[Finding]:
     codes = sorted({obstacle.code for obstacle in obstacles if obstacle.is_blocking})
     if codes and is_available(state, target):
         message = f"may not work before the control plane is rolled back ({', '.join(codes)})."
-        yield finding(Code.DRAINS_MAY_FAIL, "drains", message, f"Run `{command(target)}` first.")
+        yield finding(
+            Code.DRAINS_MAY_FAIL, "drains", message, f"Run `{emulate_command(target)}` first."
+        )
 
 
 def next_steps(state: ClusterState) -> str:
     """Name the two commands that end the state after this stage."""
     old = min(rollback_limits.served_minors(state).values())
     new = max(rollback_limits.api_server_versions(state))
-    return (
-        f"Complete the rollback with `pawl rollback --to {old}`, or end the emulation without a "
-        f"drain with `pawl upgrade --to {new}`."
+    return suggestion(
+        t"Complete the rollback with `pawl rollback --to {old}`, or end the emulation without "
+        t"a drain with `pawl upgrade --to {new}`."
     )

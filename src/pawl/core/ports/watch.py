@@ -11,7 +11,7 @@ import msgspec
 
 from pawl.core.model.facts.workloads import ApiService
 from pawl.core.model.kube.external_traffic import Exclusion
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 
 WatchKind = Literal[
     "pods", "nodes", "budgets", "volumes", "deployments", "statefulsets", "daemonsets", "endpoints",

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from pawl.core.model.actions import SetEtcdTag, UpdateInventory
 from pawl.core.model.actions.spread import LOST_SPREAD
+from pawl.core.model.commands import suggestion
 from pawl.core.model.events import (
     AnyEvent,
     EffectDone,
@@ -102,7 +103,7 @@ def _remaining_workers(plan: Plan, events: Sequence[AnyEvent]) -> Iterator[str]:
     """Yield the tasks for the workers that the run skipped or that the plan did not include."""
     finish = "create a new plan"
     if plan.target.kubernetes and not plan.is_rollback:
-        finish = f"run `pawl plan {plan.target.options}`"
+        finish = suggestion(t"run `pawl plan {plan.target.options:raw}`")
     for e in events:
         if isinstance(e, Quarantined) and e.host:
             yield f"Node {e.node} was skipped. {e.why} If the node returns, {finish}."
@@ -169,9 +170,11 @@ def _after_completion(plan: Plan) -> Iterator[str]:
     target = plan.target
     if target.emulate:
         yield (
-            "The nodes are newer than the emulated version. Complete the rollback with `pawl "
-            f"rollback --to {target.kubernetes}`, or fix the cause and run `pawl upgrade --to "
-            f"{plan.source.versions['kube-apiserver'][-1]}`, which needs no drain."
+            suggestion(
+                t"The nodes are newer than the emulated version. Complete the rollback with `pawl "
+                t"rollback --to {target.kubernetes}`, or fix the cause and run `pawl upgrade --to "
+                t"{plan.source.versions['kube-apiserver'][-1]}`, which needs no drain."
+            )
         )
     elif target.kubernetes and (target.only or target.selection):
         yield "This plan covered only part of the cluster. Check what remains with `pawl status`."

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import groupby
 
 from pawl.core.model.actions import Finalization, Preflight, Soak, VerifyUpgrade
+from pawl.core.model.commands import command
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import Refused
 from pawl.core.model.findings import Finding, Subject
@@ -45,7 +46,7 @@ def render_runbook(plan: Plan, find_owner: OwnerLookup, kubectl: Minor | None) -
     blocks += [
         "## Procedure",
         "Approve the plan and start the run. If the run stops, `pawl run` continues it.",
-        _shell(f"pawl approve {digest}", f"pawl run {digest}"),
+        _shell(command(t"pawl approve {digest}"), command(t"pawl run {digest}")),
     ]
     schedule = predict.schedule(plan.steps)
     for number, steps in enumerate(_phases(plan.steps), 1):
@@ -165,7 +166,7 @@ def _phase(steps: Sequence[Step], digest: str) -> Iterator[str]:
         steps = steps[1:]
     if first.approval:
         yield "The run waits here. Test your workloads, and then approve the next step:"
-        yield _shell(f"pawl approve {digest} {first.approval}")
+        yield _shell(command(t"pawl approve {digest} {first.approval}"))
     similar: dict[tuple[str, str], list[Step]] = defaultdict(list)
     checks = [_STEP_CHECKS.get(first.phase, "")]
     for step in steps:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from pawl.core.model.commands import suggestion
 from pawl.core.model.durations import format_duration
 from pawl.core.model.events import AnyEvent, RunEnded, of_type, recoveries, unresolved_outages
 from pawl.core.model.outages import Recovery
@@ -180,7 +181,9 @@ def _next_step(upgrade: Plan, rollback: Plan, view: RunState, down: list[str]) -
     if view.outcome == "aborted" or (view.outcome == "done" and rollback.is_repair):
         return "Check the versions with `pawl status`, and review the rest with `pawl rollback`."
     if view.outcome != "done":
-        return f"Finish the rollback. If it has stopped, continue it with `pawl run {view.run}`."
+        return suggestion(
+            t"Finish the rollback. If it has stopped, continue it with `pawl run {view.run}`."
+        )
     if down and (rest := control_plane_rollback(rollback, view)):
         return f"To restore {abbreviate(down)}, roll back the control plane too: `{rest}`."
     if down:

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from pawl.core.model.commands import suggestion
 from pawl.core.model.facts.add_ons import name_of, workloads_of
 from pawl.core.model.facts.charts import ChartPreview
 from pawl.core.model.facts.cluster import ClusterState
@@ -124,11 +125,13 @@ def unfinished_remedy(release: str, revision: int, *, is_pending: bool) -> str:
     start = "If Helm is no longer running," if is_pending else "Fix the cause, and"
     warning = "Do not run `helm rollback`, which could delete data."
     if revision:
-        return f"{start} run `helm rollback -n {namespace} {name} {revision}`."
+        return suggestion(t"{start} run `helm rollback -n {namespace} {name} {revision}`.")
     if not is_pending:
         return f"{start} repeat the `helm upgrade`. {warning}"
     pending = "status in (pending-install,pending-upgrade,pending-rollback)"
-    return (
-        f"{start} delete the pending revision with `kubectl -n {namespace} delete secret,configmap "
-        f"-l 'owner=helm,name={name},{pending}'`, and repeat the Helm command. {warning}"
+    selector = f"owner=helm,name={name},{pending}"
+    return suggestion(
+        t"{start} delete the pending revision with `kubectl -n {namespace} delete "
+        t"secret,configmap -l {selector}`, and repeat the Helm "
+        t"command. {warning}"
     )

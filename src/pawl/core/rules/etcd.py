@@ -8,6 +8,7 @@ import functools
 from collections.abc import Mapping
 
 from pawl.core.model.binaries import WITHOUT_ETCDUTL
+from pawl.core.model.commands import suggestion
 from pawl.core.model.facts import etcd_flags
 from pawl.core.model.facts import flags as flag_facts
 from pawl.core.model.version import Minor, Version
@@ -81,8 +82,10 @@ def downgrade_blocker(cluster: Minor, target: Version) -> str | None:
     if rule and rule.target_minor == target.minor_line and target >= rule.at_least:
         return None
     remedy = (
-        f"Downgrade to {rule.at_least} or newer with `pawl plan --only etcd --etcd "
-        f"{rule.target_minor}`."
+        suggestion(
+            t"Downgrade to {rule.at_least} or newer with `pawl plan --only etcd --etcd "
+            t"{rule.target_minor}`."
+        )
         if rule
         else "A rollback needs a snapshot restore, which loses all later writes."
     )

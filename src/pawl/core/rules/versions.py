@@ -1,5 +1,6 @@
 """Determines the component versions that planning is based on."""
 
+from pawl.core.model.commands import suggestion
 from pawl.core.model.facts.cluster import ApiServer, ClusterState, Controller, EtcdMember, Node
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.model.version import Version
@@ -55,8 +56,8 @@ def skew_remedy(state: ClusterState) -> str:
     if not servers:
         return f"Resolve it first. {policy}"
     if (newest := max(releases).minor_line) > min(servers).minor_line:
-        return (
-            f"Run `pawl rollback --to {min(servers)}` to revert the newer components, or finish "
-            f"their upgrade with `pawl upgrade --to {newest}`. {policy}"
+        return suggestion(
+            t"Run `pawl rollback --to {min(servers)}` to revert the newer components, or "
+            t"finish their upgrade with `pawl upgrade --to {newest}`. {policy}"
         )
-    return f"Run `pawl upgrade --to {max(servers)}` first. {policy}"
+    return suggestion(t"Run `pawl upgrade --to {max(servers)}` first. {policy}")

@@ -9,6 +9,7 @@ from pawl.core.engine.run_journal import read_run_state
 from pawl.core.formats.chart_diffs import Diff, fields_of, unannounced
 from pawl.core.model.actions import ApplyCrds, InstallAddOn, SetAddOnImages, UpgradeAddOns
 from pawl.core.model.changes import UnannouncedChange
+from pawl.core.model.commands import suggestion
 from pawl.core.model.conditions import HOLDS, Verdict, Violated
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.events import ProxyRolloutStalled
@@ -55,9 +56,11 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
         return f"kubeadm-config already specifies Kubernetes {config.version}."
     if config.version != version:
         raise StepFailed(
-            f"kubeadm-config specifies {config.version or 'no version'} instead of {version}, so "
-            "kubeadm would install the wrong kube-proxy. Run `pawl runs abort`, then "
-            f"`pawl plan {ctx.plan.target.options}`."
+            suggestion(
+                t"kubeadm-config specifies {config.version or 'no version'} instead of {version}, "
+                t"so kubeadm would install the wrong kube-proxy. Run `pawl runs abort`, then "
+                t"`pawl plan {ctx.plan.target.options:raw}`."
+            )
         )
     release = None
     if host:
@@ -449,7 +452,7 @@ async def _wait_for_rollout(
             progressed_at = ctx.now()
             continue
         namespace, kind, name = reason.partition(": ")[0].split("/")
-        remedy = f"Check `kubectl -n {namespace} describe {kind.lower()}/{name}`"
+        remedy = suggestion(t"Check `kubectl -n {namespace} describe {kind.lower()}/{name}`")
         # The pod on a dead node never terminates, and counts against the DaemonSet's
         # maxUnavailable (kubernetes/kubernetes, pkg/controller/daemon/update.go).
         dead = ctx.exclusion().dead_nodes

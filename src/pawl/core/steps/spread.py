@@ -17,7 +17,7 @@ from pawl.core.model.actions.spread import LOST_SPREAD, SpreadReplicas
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.text import single_line
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 from pawl.core.steps.applications import wait_for_applications
 from pawl.core.steps.executors import performs
 

@@ -16,6 +16,7 @@ from pawl.core.model.actions import (
     UpgradeEtcdMember,
     VerifyUpgrade,
 )
+from pawl.core.model.commands import suggestion
 from pawl.core.model.errors import Refused, StepFailed, Temporary
 from pawl.core.model.events import NodesLeftOut, StateObserved
 from pawl.core.model.facts import markers
@@ -131,7 +132,7 @@ def _late_nodes_note(ctx: Context) -> str:
     if not old:
         return ""
     ctx.record(NodesLeftOut(nodes=tuple(old), **ctx.stamp()))
-    return f" To upgrade {abbreviate(old)}, run `pawl plan {target.options}`."
+    return suggestion(t" To upgrade {abbreviate(old)}, run `pawl plan {target.options:raw}`.")
 
 
 async def _verification_blocker(action: VerifyUpgrade, ctx: Context) -> str | None:

@@ -6,13 +6,13 @@ The check before the approval and the update use the same function to create and
 import json
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
-from shlex import quote
 from typing import Any
 
 import anyio
 from msgspec.structs import replace
 
 from pawl.core.model.actions import PublishTemplate
+from pawl.core.model.commands import command, suggestion
 from pawl.core.model.errors import StepFailed, Temporary
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import GroupProblem, ProblemKind
@@ -163,7 +163,9 @@ class StackPublisher:
         if not stack.status.endswith("_COMPLETE"):
             remedy = f"Find the cause with `{_events_command(stack.name)}`, and fix it."
             if verb := _RECOVERY.get(stack.status):
-                remedy += f" Run `aws cloudformation {verb} --stack-name {quote(stack.name)}`."
+                remedy += suggestion(
+                    t" Run `aws cloudformation {verb:raw} --stack-name {stack.name}`."
+                )
             raise UnsafeUpdate(f"{subject} is in the state {stack.status}.", remedy)
         if parameter not in stack.parameters:
             raise UnsafeUpdate(
@@ -319,4 +321,4 @@ def _sizes(group: AutoScalingGroup) -> Sizes:
 
 
 def _events_command(stack: str) -> str:
-    return f"aws cloudformation describe-stack-events --stack-name {quote(stack)}"
+    return command(t"aws cloudformation describe-stack-events --stack-name {stack}")

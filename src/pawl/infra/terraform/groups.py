@@ -1,8 +1,8 @@
 """Derive the state of a machine group from Terraform plans."""
 
-import shlex
 from collections.abc import Collection, Iterable, Iterator
 
+from pawl.core.model.commands import suggestion
 from pawl.core.model.facts.groups import GroupProblem, Machine
 from pawl.core.model.plural import abbreviate
 from pawl.infra.terraform import allowlist
@@ -91,7 +91,7 @@ def _keep_remedy(plan: TerraformPlan, resource: Resource) -> str:
     if resource.action_reason == "replace_by_triggers":
         return f"Remove `replace_triggered_by` from {block}."
     if resource.action_reason == "replace_because_tainted":
-        return f"Run `terraform untaint {shlex.quote(resource.address)}`."
+        return suggestion(t"Run `terraform untaint {resource.address}`.")
     configured = plan.configuration.block(resource.address).expressions
     names = {str(path[0]) for path in change.replace_paths if path}
     for difference in (d for d in change.differences() if d.path):
@@ -205,7 +205,7 @@ def deposed_problems(plan: TerraformPlan) -> list[GroupProblem]:
             kind="unsafe-change",
             message=f"The old machine {unique_id(r)} still exists, as a deposed object of "
             f"{r.address}.",
-            remedy=f"Delete it with `terraform apply -target={shlex.quote(r.address)}`.",
+            remedy=suggestion(t"Delete it with `terraform apply -target={r.address}`."),
         )
         for r in plan.resource_changes
         if r.deposed and r.address in addresses and r.change.before

@@ -13,7 +13,8 @@ from pawl.core.model.facts.flags import with_defaults
 from pawl.core.model.facts.workloads import ForcedRestart
 from pawl.core.model.kube import external_traffic
 from pawl.core.model.version import Version
-from pawl.core.ports.kube import EvictionResult, Pod, PodCheck, ReplicaStatus
+from pawl.core.ports.kube import EvictionResult, PodCheck, ReplicaStatus
+from pawl.core.ports.pod import Pod
 from pawl.core.ports.watch import (
     Deleted,
     Listed,

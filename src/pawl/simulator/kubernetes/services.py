@@ -5,7 +5,7 @@ lazy from collections.abc import Collection
 
 from pawl.core.model.facts.workloads import ApiService
 from pawl.core.model.kube import external_traffic
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 from pawl.core.ports.watch import (
     CONTROLLER_KINDS,
     WatchedController,

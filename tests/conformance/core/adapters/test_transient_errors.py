@@ -12,7 +12,7 @@ from pawl.core.adapters.kube.client import KubeRefused
 from pawl.core.model.errors import Temporary, Unreachable
 from pawl.core.model.settings.access import EtcdConfig
 from pawl.core.model.settings.machines import HostConfig
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 from support.fake_api_server import fake_api
 
 pytestmark = pytest.mark.anyio

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pawl.core.drain.state.invariants import CapacityTracker
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 from pawl.core.ports.watch import Deleted, Listed, Upserted, WatchedBudget, WatchedNode
 
 

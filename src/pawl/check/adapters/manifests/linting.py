@@ -15,6 +15,7 @@ from pawl.check.lint.owners import Owners
 from pawl.core import user_files
 from pawl.core.formats.yaml_header import Lines, Peek, peek, split
 from pawl.core.formats.yaml_node import Node, from_python
+from pawl.core.model.commands import command
 from pawl.core.model.findings import Severity
 lazy from pawl.check.adapters.manifests.fixes import ManifestFixer
 
@@ -45,8 +46,8 @@ class Linter(ManifestReader):
         """
         super().__init__(checker.versions, exclude=exclude, helm=helm)
         target = checker.versions.target
-        self.stdin_command = f"pawl lint --kube-version {target} -"
-        self.cluster_command = f"pawl check scan --to {target}"
+        self.stdin_command = command(t"pawl lint --kube-version {target} -")
+        self.cluster_command = command(t"pawl check scan --to {target}")
         self._checker = checker
         self._owners, self._root = owners or Owners(), root.resolve()
         self.findings: list[LintFinding] = []

@@ -18,6 +18,7 @@ from pawl.core.adapters.kube import helm
 from pawl.core.adapters.kube.helm_manifests import objects
 from pawl.core.formats import crds
 from pawl.core.formats.diffs import MAY_BE_SECRET, MIN_SECRET_LENGTH
+from pawl.core.model.commands import suggestion
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.redaction import REDACTED, redact
@@ -95,7 +96,9 @@ class HelmCli:
         result = await self.run(argv)
         if result.code != 0:
             reason = result.error or error_reason(result.output, self.values)
-            raise StepFailed(f"`helm {argv[1]}` failed: {reason or f'exit status {result.code}'}")
+            raise StepFailed(
+                suggestion(t"`helm {argv[1]}` failed: {reason or f'exit status {result.code}'}")
+            )
         return result.output
 
 

@@ -18,6 +18,7 @@ from pawl.core.adapters.config import semantics
 from pawl.core.adapters.config.semantics import resolve_path
 from pawl.core.kubeconfig.context import current_context
 from pawl.core.kubeconfig.tls import expiry_problem
+from pawl.core.model.commands import suggestion
 from pawl.core.model.errors import ConfigError
 
 
@@ -68,8 +69,10 @@ def _ssh_key_problems(path: Path) -> Iterator[str]:
 def _passphrase_problems(path: Path) -> Iterator[str]:
     if not os.environ.get("SSH_AUTH_SOCK"):
         yield (
-            f"ssh.key: {path} is protected by a passphrase, and no SSH agent is running; start "
-            f"ssh-agent and run `ssh-add {path}`"
+            suggestion(
+                t"ssh.key: {path} is protected by a passphrase, and no SSH agent is running; "
+                t"start ssh-agent and run `ssh-add {path}`"
+            )
         )
 
 

@@ -4,6 +4,7 @@ import os
 from pathlib import Path
 
 from pawl.core import user_files
+from pawl.core.model.commands import suggestion
 from pawl.core.model.errors import ConfigError
 
 VARIABLE = "PAWL_CONFIG"
@@ -23,9 +24,9 @@ def find_config(given: Path | str | None) -> Path:
         raise ConfigError(str(path), ["is a directory; specify the configuration file"])
     if path.exists():
         if not given and path.resolve() != DEFAULT.resolve() and is_demo_config(DEFAULT):
-            problem = (
-                f"selects {path}, but the current directory contains a simulated cluster. Run "
-                f"`unset {VARIABLE}` to use the simulated cluster, or pass --config FILE"
+            problem = suggestion(
+                t"selects {path}, but the current directory contains a simulated cluster. Run "
+                t"`unset {VARIABLE}` to use the simulated cluster, or pass --config FILE"
             )
             raise ConfigError(f"${VARIABLE}", [problem])
         return path.resolve()

@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 from pawl.core.adapters.config import credentials
 from pawl.core.adapters.config.semantics import REMOTE_PATH, as_list, resolve_path, section
 from pawl.core.adapters.config.structure import local_paths
+from pawl.core.model.commands import suggestion
 from pawl.core.model.endpoints import is_ip
 from pawl.core.model.settings.config import Config
 
@@ -40,8 +41,10 @@ def _file_problems(data: Mapping[str, Any], base: Path) -> Iterator[str]:
             yield f"{where}: {path} is not a regular file; specify the path of a file"
         elif kind == "secret" and mode & _OTHERS:
             yield (
-                f"{where}: {path} contains a secret but is accessible to other users (mode "
-                f"{stat.S_IMODE(mode):04o}); run `chmod 600 {path}`"
+                suggestion(
+                    t"{where}: {path} contains a secret but is accessible to other users (mode "
+                    t"{stat.S_IMODE(mode):04o}); run `chmod 600 {path}`"
+                )
             )
 
 

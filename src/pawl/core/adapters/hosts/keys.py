@@ -14,6 +14,7 @@ import asyncssh
 
 from pawl.core import user_files
 from pawl.core.adapters.hosts.routes import Route
+from pawl.core.model.commands import suggestion
 
 KEY_TYPES = ("ecdsa", "ed25519", "rsa")
 """SSH key types, as named by `ssh-keygen -t`."""
@@ -72,7 +73,9 @@ class ClientKeys:
             f"it refused {' and '.join(self._offered)}" if self._offered else "no key is usable"
         )
         if self._locked:
-            return f"{refused}; if your key has a passphrase, run `ssh-add {self._locked[0]}`"
+            return suggestion(
+                t"{refused}; if your key has a passphrase, run `ssh-add {self._locked[0]}`"
+            )
         advice = f"{refused}; check the user (ssh.user, --ssh-user) and key (ssh.key, --ssh-key)"
         types = [kind for kind in KEY_TYPES if any(kind in a for a in self._offered.values())]
         if types and accepted and not set(types) & set(accepted):

@@ -23,6 +23,7 @@ from pawl.core.adapters.hosts.snapshot import Request, evaluate
 from pawl.core.adapters.hosts.startup import inspection
 from pawl.core.formats import package_sources
 from pawl.core.model.architectures import to_goarch
+from pawl.core.model.commands import command
 from pawl.core.model.errors import InspectionFailed
 from pawl.core.model.facts.cluster import (
     FileChecksums,
@@ -315,7 +316,7 @@ def _parse_lines(
                     "restarts": _parse_int(restarts) or 0,
                     "since": _parse_timestamp(since),
                     "stopped_by_pawl": component in stopped and active != "active",
-                    "logs": f"journalctl -u {unit}",
+                    "logs": command(t"journalctl -u {unit}"),
                 }
             case _, [value]:
                 single[key] = value

@@ -5,29 +5,11 @@ import posixpath
 from collections import defaultdict
 
 from pawl.core.adapters.hosts import scripts
-from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.formats.host_config.units import Unit
-from pawl.core.model.errors import Unreachable
-lazy from pawl.core.adapters.hosts.connection import Connections
 
 FUNCTIONS = scripts.load("unit")
 _FIXED_SPECIFIERS = {"%": "%", "C": "/var/cache", "E": "/etc", "L": "/var/log", "S": "/var/lib"}
 """Specifiers that are the same for all system units (systemd.unit(5), "Specifiers")."""
-
-
-async def read(
-    connections: Connections, host: str, name: str, component: str, timeout: float
-) -> Unit:
-    """Return the unit `name`, which has no files if it does not exist. Raises `Unreachable`."""
-    script = f'{FUNCTIONS}print_unit "$1" && echo end\n'
-    argv = ["/bin/sh", "-s", "--", name]
-    result = await connections.query(host, argv, timeout=timeout, stdin=script)
-    if not result.out.rstrip().endswith("\nend"):
-        raise Unreachable(f"Reading {name} on {host} failed: {result.error_line[-300:]}")
-    with parsing_output_of(host):
-        unit = parse(result.out, name, component)
-        unit.flags()  # raises an error for an oversized command line
-    return unit
 
 
 def parse(output: str, name: str, component: str) -> Unit:

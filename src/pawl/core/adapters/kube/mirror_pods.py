@@ -12,6 +12,7 @@ from msgspec import field
 
 from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.formats.host_config.units import component_of, flags_of
+from pawl.core.model.commands import command
 from pawl.core.model.facts.add_ons import from_instances
 from pawl.core.model.facts.cluster import Installed
 from pawl.core.model.facts.images import digest_of, version_of
@@ -102,7 +103,7 @@ def _installed(component: str, pod: _Pod, container: ContainerPart) -> Installed
         restarts=status.restart_count,
         pod=True,
         grace=pod.spec.grace,
-        logs=f"kubectl -n kube-system logs {pod.metadata.name}",
+        logs=command(t"kubectl -n kube-system logs {pod.metadata.name}"),
     )
 
 

@@ -16,7 +16,7 @@ from pawl.core.model.kube.api_pods import ContainerStatusPart, MovingPod
 from pawl.core.model.kube.facts import has_primary_label
 from pawl.core.model.kube.owners import top_level_owner
 from pawl.core.model.kube.quantity import MILLI, parse
-from pawl.core.ports.kube import CRASH_LOOP_SECONDS, Pod
+from pawl.core.ports.pod import CRASH_LOOP_SECONDS, Pod
 from pawl.core.ports.watch import WatchedNode
 
 CORDONED_BY = "pawl.dev/cordoned-by"

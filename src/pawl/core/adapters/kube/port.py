@@ -35,7 +35,8 @@ from pawl.core.model.kube.api_objects import ConfigMapPart, ControllerPart, Node
 from pawl.core.model.kube.api_pods import MovingPod
 from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.kube.quantity import MILLI, parse
-from pawl.core.ports.kube import EvictionResult, Pod, PodCheck, ReplicaStatus
+from pawl.core.ports.kube import EvictionResult, PodCheck, ReplicaStatus
+from pawl.core.ports.pod import Pod
 
 _CONFIG = object_path("kube-system", "ConfigMap", "kubeadm-config")
 CLUSTER_CONFIGURATION_KEY = "ClusterConfiguration"

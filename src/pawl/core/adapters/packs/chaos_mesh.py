@@ -26,6 +26,7 @@ from pawl.core.adapters.kube.objects import IgnoredResponse
 from pawl.core.adapters.kube.paths import segment
 from pawl.core.documents.trees import Unparsable, utf8
 from pawl.core.documents.values import documents
+from pawl.core.model.commands import command
 from pawl.core.model.errors import ConfigError, PawlError, Unreachable
 from pawl.core.model.kube.api_common import ApiStruct
 from pawl.core.model.plural import counted
@@ -129,7 +130,7 @@ class ChaosMeshExperiment:
         self._collection = f"/apis/{manifest.api_version}/namespaces/{namespace}/{resource}"
         self._path = f"{self._collection}/{self._name}"
         self._title = f"{manifest.kind} {namespace}/{self._name}"
-        self._delete_command = f"kubectl -n {namespace} delete {resource} {self._name}"
+        self._delete_command = command(t"kubectl -n {namespace} delete {resource} {self._name}")
         self._is_created = False
         self._targets = 0
 

@@ -12,7 +12,6 @@ features of SQLite 3.40 and earlier are used, because stable server distribution
 
 import errno
 import os
-import shlex
 import sqlite3
 import tempfile
 import time
@@ -24,6 +23,7 @@ import msgspec
 
 from pawl.core.adapters.store import entries
 from pawl.core.adapters.store.entries import validate_digest
+from pawl.core.model.commands import command
 from pawl.core.model.errors import JOURNAL_FAILURE_ADVICE, JournalLost
 from pawl.core.model.events import AnyEvent, Event, of_type
 from pawl.core.model.plan import Plan, stored_form
@@ -253,8 +253,8 @@ def _explain_error(error: _StorageError, path: Path) -> str:
     """Return the cause of a SQLite or file system error and how to fix it."""
     text = str(error.strerror if isinstance(error, OSError) else error).lower()
     if isinstance(error, UnicodeError) or any(symptom in text for symptom in _CORRUPTION):
-        command = shlex.join(["mv", str(path), f"{path}.corrupt"])
-        return f"it is corrupt. Move it away with `{command}`, and run again."
+        move = command(t"mv {path} {path}.corrupt")
+        return f"it is corrupt. Move it away with `{move}`, and run again."
     write_error = _test_write(path.parent)
     if "full" in text or write_error in (errno.ENOSPC, errno.EDQUOT):
         return "the disk is full. Free some space and run again."

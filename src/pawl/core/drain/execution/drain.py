@@ -46,7 +46,8 @@ from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.errors import PawlError, StepFailed, Temporary, Unreachable
 from pawl.core.model.events import Drained, DrainTimes
 from pawl.core.model.plural import counted
-from pawl.core.ports.kube import EvictionResult, Pod, ReplicaStatus
+from pawl.core.ports.kube import EvictionResult, ReplicaStatus
+from pawl.core.ports.pod import Pod
 from pawl.core.ports.watch import WatchedBudget, WatchedNode, WatchEvent
 
 RECREATE_SECONDS = 30.0

@@ -4,7 +4,8 @@ from pawl.core.drain.execution.drain_order import DrainOrder
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.plural import abbreviate
-from pawl.core.ports.kube import Pod, ReplicaStatus
+from pawl.core.ports.kube import ReplicaStatus
+from pawl.core.ports.pod import Pod
 
 EVICT_REMEDY = (
     f"Fix the cause, or accept downtime by annotating the workload with {MOVE_ANNOTATION}=evict. "

@@ -28,7 +28,7 @@ from pawl.core.model.kube.facts import Pod as PlannedPod
 from pawl.core.model.kube.facts import Workloads
 from pawl.core.model.kube.owners import BUILT_IN, is_task
 from pawl.core.model.plan import Plan
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 
 LAST_TIER = 1 << 30
 """The position in the drain order for pods whose workload is unknown. They are evicted last."""

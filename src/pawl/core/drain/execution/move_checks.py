@@ -12,7 +12,7 @@ from pawl.core.engine.context import Context
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.findings import Code, Finding, Trait, finding
 from pawl.core.model.kube.owners import is_task
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 
 MAX_LIST_AGE_SECONDS = 1.0
 """The seconds for which evictions share one list of the node's pods."""

@@ -11,7 +11,7 @@ from pawl.core.engine.context import Context
 from pawl.core.model.errors import UnexpectedState
 from pawl.core.model.facts.markers import TEMPORARY_CHANGE
 from pawl.core.model.planned_change import PlannedChange
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 
 
 class DrainChanges:

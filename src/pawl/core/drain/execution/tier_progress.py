@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pawl.core.drain.execution.drain_messages import format_readiness
 from pawl.core.drain.execution.drain_order import DrainOrder
 from pawl.core.engine.context import Context
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 
 
 class TierProgress:

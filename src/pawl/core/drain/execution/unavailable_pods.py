@@ -12,7 +12,8 @@ from pawl.core.engine.context import Context
 from pawl.core.model.facts.markers import LOAD_BALANCER_EXCLUSION
 from pawl.core.model.kube.owners import is_custom
 from pawl.core.model.run_state import NODE_BOUND
-from pawl.core.ports.kube import Pod, ReplicaStatus
+from pawl.core.ports.kube import ReplicaStatus
+from pawl.core.ports.pod import Pod
 
 MIN_READY_TIMEOUT_SECONDS = 60.0
 """The minimum time in seconds that a drain waits for the last replacement pods to become Ready,

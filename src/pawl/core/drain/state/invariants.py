@@ -20,7 +20,7 @@ from anyio.abc import TaskGroup
 from pawl.core.drain.state.watch_cache import WatchCache
 from pawl.core.model.kube import quantity
 from pawl.core.model.plural import counted
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 from pawl.core.ports.watch import Deleted, Listed, Upserted, WatchedNode, WatchEvent
 
 WATCH_SKEW_SECONDS = 2.0

@@ -12,7 +12,8 @@ from typing import Any
 import anyio
 from anyio.abc import TaskGroup
 
-from pawl.core.ports.kube import Kube, Pod
+from pawl.core.ports.kube import Kube
+from pawl.core.ports.pod import Pod
 from pawl.core.ports.watch import (
     DRAIN_KINDS,
     Deleted,

@@ -10,6 +10,7 @@ import shlex
 
 from msgspec.structs import replace
 
+from pawl.core.model.commands import command
 from pawl.core.model.dates import iso_date
 from pawl.core.model.facts.cluster import Certificate, ClusterState, Host
 from pawl.core.model.facts.flags import value_of
@@ -70,7 +71,7 @@ def kubeadm_command(subcommand: str, name: str, state: ClusterState) -> str:
     """Return the `kubeadm certs` command that an operator runs on a host."""
     found = directory(name, state)
     option = "" if found == DEFAULT_DIRECTORY else f" --cert-dir={shlex.quote(found)}"
-    return f"sudo kubeadm certs {subcommand}{option}"
+    return command(t"sudo kubeadm certs {subcommand:raw}{option:raw}")
 
 
 def next_expiry(state: ClusterState) -> str:

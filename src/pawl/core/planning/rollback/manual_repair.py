@@ -1,9 +1,9 @@
 """Explains the outages that an operator must end before pawl can roll back."""
 
-import shlex
 from collections.abc import Iterator, Sequence
 
 from pawl.core.model.actions import CheckRollbackReadiness
+from pawl.core.model.commands import suggestion
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.findings import Code, Finding, Subject, finding
@@ -60,9 +60,11 @@ def instructions(state: ClusterState, target: Target) -> Iterator[str]:
         if any(can_version_help(state, host, name) for host in failed):
             option = "--etcd VERSION" if name == "etcd" else "--to VERSION"
             yield (
-                f"This rollback has no other version of {name} that can start, so fix its error. "
-                f"If a later patch release fixes it, run `pawl upgrade {option}`. If an earlier "
-                f"one works, run `pawl rollback {option}`."
+                suggestion(
+                    t"This rollback has no other version of {name} that can start, so fix its "
+                    t"error. If a later patch release fixes it, run `pawl upgrade {option:raw}`. "
+                    t"If an earlier one works, run `pawl rollback {option:raw}`."
+                )
             )
     for group in (g for g in state.groups if g.role != "worker"):
         name = "etcd" if group.role == "etcd" else health.API_SERVER
@@ -96,9 +98,11 @@ def _lost_hosts(lost: Sequence[Host], state: ClusterState) -> str:
     steps = ["Power it off permanently, because it must not return with the new version."]
     has_quorum = health.has_proven_quorum(state)
     for member in members if has_quorum else ():
-        steps.append(f"On another member, run `etcdctl member remove {member.member_id}`.")
+        steps.append(
+            suggestion(t"On another member, run `etcdctl member remove {member.member_id}`.")
+        )
     if nodes:
-        steps.append(f"Run `kubectl delete node {shlex.join(nodes)}`.")
+        steps.append(suggestion(t"Run `kubectl delete node {nodes}`."))
     if any("control-plane" in host.roles for host in lost):
         steps.append("Remove its backend from the API load balancer.")
     steps.append("Remove it from `hosts` in pawl.yaml.")
@@ -120,12 +124,14 @@ def skipped_workers(excluded: Exclusion, plan: Plan) -> Iterator[Finding]:
     target = plan.target
     cordons = any(isinstance(step.action, CheckRollbackReadiness) for step in plan.steps)
     for worker in (w for w in excluded.unavailable if w.is_ahead_of(target)):
-        command = f"`pawl rollback --to {target.kubernetes}`"
+        command = suggestion(t"`pawl rollback --to {target.kubernetes}`")
         remedy = (
             f"The rollback cordons it. When it returns, run {command} again."
             if cordons and worker.is_down
-            else f"Run `kubectl cordon {shlex.quote(worker.node)}` before it returns. Then run "
-            f"{command} again, and uncordon it."
+            else suggestion(
+                t"Run `kubectl cordon {worker.node}` before it returns. Then run {command} again, "
+                t"and uncordon it."
+            )
         )
         yield finding(
             Code.ROLLBACK_SKIPS_WORKER,

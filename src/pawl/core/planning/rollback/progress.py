@@ -1,5 +1,6 @@
 """Plans the rollback of a stopped run again, to find the command that makes progress."""
 
+from pawl.core.model.commands import command
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target
@@ -28,11 +29,13 @@ def next_command(plan: Plan, view: RunState, state: ClusterState) -> str | None:
         return None
     target, cause = plan.target, _describe_outage(state)
     if plan.is_rollback:
-        command = f"pawl rollback {Target(kubernetes=target.kubernetes, etcd=target.etcd).options}"
+        suggested = command(
+            t"pawl rollback {Target(kubernetes=target.kubernetes, etcd=target.etcd).options:raw}"
+        )
         unreliable = (f"{each}." for each in health.problems(state) if not each.is_reliable)
         cause = cause or next(unreliable, "A kubelet is in a crash loop.")
     else:
-        command, old = f"pawl rollback {view.run}", plan.source.releases
+        suggested, old = command(t"pawl rollback {view.run}"), plan.source.releases
         kubernetes, etcd = old.get("kubernetes", ""), old.get("etcd", "")
         target = Target(kubernetes=kubernetes, etcd=etcd, previous=PreviousVersions())
     causes = diagnosis.diagnose(state)
@@ -41,14 +44,14 @@ def next_command(plan: Plan, view: RunState, state: ClusterState) -> str | None:
         details = " "
         if first and first.summary == cause and first.evidence:
             details = "\n    ".join(("", *first.evidence, first.verdict, ""))
-        return f"{cause}{details}To repair it with the previous version:\n    {command} --yes"
+        return f"{cause}{details}To repair it with the previous version:\n    {suggested} --yes"
     if first and first.version == "is-not" and first.component != "host":
         return "\n".join(diagnosis.describe([first]))
     step = next((step for step in plan.steps if not view.step(step.id).done), None)
     is_blocked = view.paused_by in PAUSED_BY_FAULT and step and step.phase in ("nodes", "add-ons")
     if is_blocked and early_emulation.is_available(state, plan.target):
         cause = "Pods cannot be moved safely, for the reason below."
-        return f"{cause} {early_emulation.PURPOSE}:\n    {early_emulation.command(target)}"
+        return f"{cause} {early_emulation.PURPOSE}:\n    {early_emulation.emulate_command(target)}"
     return None
 
 

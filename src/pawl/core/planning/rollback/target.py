@@ -22,6 +22,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from pawl.core.model.commands import suggestion
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code
@@ -261,8 +262,8 @@ def require_no_etcd_upgrade(
     was_downgraded = any(r.etcd[:1] == (release,) for r in history)
     raises_minor = target.minor_line > min(current).minor_line
     if target > max(current) or (raises_minor and not was_downgraded):
-        reason = (
-            f"{Code.NO_ROLLBACK} etcd runs {min(current)}, so the change to {target} is an "
-            f"upgrade. Run `pawl upgrade --etcd {target}`."
+        reason = suggestion(
+            t"{Code.NO_ROLLBACK} etcd runs {min(current)}, so the change to {target} is an "
+            t"upgrade. Run `pawl upgrade --etcd {target}`."
         )
         raise Refused([reason])

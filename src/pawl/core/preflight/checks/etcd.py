@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from pawl.core.model.commands import suggestion
 from pawl.core.model.facts import etcd_flags, flags, machines
 from pawl.core.model.facts.cluster import EtcdMember, Installed
 from pawl.core.model.facts.etcd_settings import Setting, Source
@@ -407,8 +408,10 @@ def downgrade(facts: Facts) -> Iterator[Finding]:
         Code.ETCD_DOWNGRADING,
         "etcd",
         f"a downgrade to {targets[0]} is enabled.",
-        f"Complete it (`pawl plan --only etcd --etcd {minor}`), or cancel it "
-        "(etcdctl downgrade cancel).",
+        suggestion(
+            t"Complete it (`pawl plan --only etcd --etcd {minor}`), or cancel it (etcdctl "
+            t"downgrade cancel)."
+        ),
     )
 
 
@@ -426,7 +429,7 @@ def known_hosts(facts: Facts) -> Iterator[Finding]:
                 Code.ETCD_HOST_UNKNOWN,
                 _subject(m),
                 f"({m.client_url}) does not match any host in pawl.yaml.",
-                f"If its machine is gone, run `etcdctl member remove {m.member_id}`."
+                suggestion(t"If its machine is gone, run `etcdctl member remove {m.member_id}`.")
                 if facts.config.has_joining_members
                 else None,
             )

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from pawl.core.model.binaries import HostComponent, approved_checksums, installed_checksums
+from pawl.core.model.commands import suggestion
 from pawl.core.model.facts import epochs
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.findings import Code, Finding, Subject, finding
@@ -147,8 +148,10 @@ def fences(facts: Facts) -> Iterator[Finding]:
                 Code.EPOCH_INVALID,
                 f"host {host.name}",
                 f"has the fencing epoch {host.epoch}, but the other hosts have at most {highest}.",
-                "If no other pawl process is working on this cluster, run "
-                f"`rm {facts.config.layout.epoch_file}` on the host.",
+                suggestion(
+                    t"If no other pawl process is working on this cluster, run `rm "
+                    t"{facts.config.layout.epoch_file}` on the host."
+                ),
             )
 
 

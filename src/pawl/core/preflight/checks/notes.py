@@ -3,6 +3,7 @@ which run before a plan is made."""
 
 from collections.abc import Iterable, Iterator
 
+from pawl.core.model.commands import command, suggestion
 from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.release_notes import EvaluatedNote
@@ -32,10 +33,10 @@ def notes_read(facts: Facts) -> Iterator[Finding]:
     target = Minor.parse(facts.target.kubernetes)
     since = min([target + -1, *(skew.api_range(facts.state) or ())])
     files = ", ".join(f"CHANGELOG-{since + n}.md" for n in range(1, target - since + 1))
-    remedy = (
-        f"Download them with `pawl check changelog {since} {facts.target.kubernetes} --refresh`, "
-        f"then plan again. Without internet access, copy {files} from the Kubernetes "
-        "repository to a directory, and set PAWL_CHANGELOGS to that directory."
+    remedy = suggestion(
+        t"Download them with `pawl check changelog {since} {facts.target.kubernetes} "
+        t"--refresh`, then plan again. Without internet access, copy {files} from the "
+        t"Kubernetes repository to a directory, and set PAWL_CHANGELOGS to that directory."
     )
     for message in known.notes_unread:
         yield finding(Code.NOTES_UNREAD, "release notes", message, remedy)
@@ -95,8 +96,10 @@ def untested_binaries(facts: Facts) -> Iterator[Finding]:
             binary.source,
             f"was not tested against the current flags and configuration: {binary.why}. Only the "
             "release data was checked.",
-            f"Run `pawl artifact fetch kubernetes {binary.source.split()[-1]}`, then plan again on "
-            "a Linux system that supports Landlock.",
+            suggestion(
+                t"Run `pawl artifact fetch kubernetes {binary.source.split()[-1]}`, then plan "
+                t"again on a Linux system that supports Landlock."
+            ),
         )
 
 
@@ -108,16 +111,16 @@ def note_findings(notes: Iterable[EvaluatedNote]) -> Iterator[Finding]:
     """
     for note in notes:
         item, minor = note.item, Minor.parse(note.item.version)
-        command = f"pawl check changelog {minor.major}.{minor.minor - 1} {minor}"
+        suggested = command(t"pawl check changelog {minor.major}.{minor.minor - 1} {minor}")
         if note.warns:
-            remedy = f"This note concerns {note.advisory}. `{command}` prints the full text."
+            remedy = f"This note concerns {note.advisory}. `{suggested}` prints the full text."
             yield finding(Code.ADVISORY_NOTE, item.subject, item.title, remedy, minor=str(minor))
         elif note.blocks and not note.enforced_by:
             yield finding(
                 Code.URGENT_NOTE,
                 Subject(name=item.subject, part=item.id),
                 f"{item.title} [{note.verdict}: {'; '.join(note.evidence)}]",
-                f"Read the note with `{command}`, act on it, and then run "
-                f"`{command} --ack {item.id} --by NAME --note TEXT`.",
+                f"Read the note with `{suggested}`, act on it, and then run "
+                f"`{suggested} --ack {item.id} --by NAME --note TEXT`.",
                 minor=str(minor),
             )

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from pawl.core.model.commands import suggestion
 from pawl.core.model.dates import iso_date
 from pawl.core.model.findings import Code, Finding, finding
 from pawl.core.model.version import Minor
@@ -54,8 +55,10 @@ def target_known(facts: Facts) -> Iterator[Finding]:
         Code.TARGET_NOT_ALLOWED,
         "target",
         " ".join(f"{subject} is untested: {reason}." for subject, reason in untested.items()),
-        "Install a newer version of pawl, or accept the risk with "
-        f"`pawl plan {options}` (for GitOps, set gitops.allow_untested in pawl.yaml).",
+        suggestion(
+            t"Install a newer version of pawl, or accept the risk with `pawl plan {options:raw}` "
+            t"(for GitOps, set gitops.allow_untested in pawl.yaml)."
+        ),
     )
 
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from msgspec.structs import replace
 
 from pawl.core.drain.planning.forecast import nodes_to_drain
+from pawl.core.model.commands import suggestion
 from pawl.core.model.facts.cluster import Certificate, ClusterState, Host
 from pawl.core.model.facts.startup import StartupProblem
 from pawl.core.model.findings import Code, Finding, Severity, Subject, finding
@@ -95,11 +96,12 @@ def _renewal_remedy(certificate: Certificate, host: Host, now: float) -> str:
         return "Renew it in the template, unless each new machine gets a new certificate."
     identity = host.kubelet_identity
     if identity and certificate.where == identity.certificate_file and certificate.not_after < now:
-        return (
-            "The kubelet cannot renew an expired client certificate. Create a new kubelet.conf on "
-            "a control plane node with `kubeadm kubeconfig user --org system:nodes --client-name "
-            f"system:node:{identity.certificate_node or 'NODE'}`, copy it to this host, delete "
-            "kubelet-client* from the kubelet's pki directory, and restart the kubelet."
+        return suggestion(
+            t"The kubelet cannot renew an expired client certificate. Create a new "
+            t"kubelet.conf on a control plane node with `kubeadm kubeconfig user --org "
+            t"system:nodes --client-name system:node:{identity.certificate_node or 'NODE'}`, "
+            t"copy it to this host, delete kubelet-client* from the kubelet's pki directory, "
+            t"and restart the kubelet."
         )
     if certificate.rotated:
         return (

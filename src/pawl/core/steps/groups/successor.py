@@ -8,6 +8,7 @@ from pawl.core.engine import gate
 from pawl.core.engine.context import Context
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.actions.groups import GroupAction
+from pawl.core.model.commands import suggestion
 from pawl.core.model.conditions import Violated
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import machines
@@ -190,10 +191,10 @@ def check_inheritance(ctx: Context, record: Replacement, node: Node) -> str:
     if not node.uid or node.uid != record.node_uid:
         return ""
     if node.instance_id == record.machine.id:
-        why = (
-            f"The new machine has inherited Node {node.name} with the provider ID of the deleted "
-            f"machine {record.machine.id}. Run `kubectl delete node {node.name}`, restart the new "
-            "machine or its kubelet, then run `pawl run`."
+        why = suggestion(
+            t"The new machine has inherited Node {node.name} with the provider ID of the "
+            t"deleted machine {record.machine.id}. Run `kubectl delete node {node.name}`, "
+            t"restart the new machine or its kubelet, then run `pawl run`."
         )
         gate.enforce(ctx, Violated(why, "pause"))
     return f"; it has inherited Node {node.name} with its previous labels and taints"

@@ -15,7 +15,7 @@ from pawl.core.model.facts.markers import LOAD_BALANCER_EXCLUSION
 from pawl.core.model.facts.workloads import ApiService
 from pawl.core.model.kube.owners import is_custom
 from pawl.core.model.plural import abbreviate
-from pawl.core.ports.kube import CRASH_LOOP_SECONDS, Pod
+from pawl.core.ports.pod import CRASH_LOOP_SECONDS, Pod
 from pawl.core.ports.watch import CONTROLLER_KINDS, WatchedController, WatchedEndpoints
 from pawl.core.verify.availability.local_services import LocalServices
 

@@ -28,8 +28,8 @@ from pawl.core.model.facts.cluster import Taint
 from pawl.core.model.facts.markers import TEMPORARY_CHANGE_PREVIOUS
 from pawl.core.model.kube.api_objects import NodePart
 from pawl.core.model.settings.machines import HostConfig
-from pawl.core.ports.kube import Pod
 from pawl.core.ports.lease import LEASES, LeaseRecord
+from pawl.core.ports.pod import Pod
 from pawl.core.ports.watch import Deleted, Upserted, WatchEvent, WatchLost
 from support.binaries import binaries
 from support.kube_apiserver import Api, api_server

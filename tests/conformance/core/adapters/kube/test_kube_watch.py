@@ -12,7 +12,7 @@ import pytest
 from pawl.core.adapters.kube import ApiKube, KubeClient
 from pawl.core.adapters.kube.watch import FIRST_WAIT, LAST_WAIT, _Watch
 from pawl.core.model.errors import Unreachable
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 from pawl.core.ports.watch import (
     Deleted,
     Listed,

@@ -8,8 +8,8 @@ from pawl.core.adapters.clock import SystemClock
 from pawl.core.adapters.kube import ApiKube, ApiLease, KubeClient
 from pawl.core.adapters.kube.client import KubeRefused
 from pawl.core.adapters.kube.replicas import RESTARTED_AT
-from pawl.core.ports.kube import Pod
 from pawl.core.ports.lease import LEASES, LeaseRecord
+from pawl.core.ports.pod import Pod
 from support.fake_api_server import Answer, RecordedRequest, fake_api
 
 pytestmark = pytest.mark.anyio

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.outages import Outage
-from pawl.core.ports.kube import Pod
+from pawl.core.ports.pod import Pod
 from pawl.core.ports.watch import WatchedController, WatchedEndpoints, WatchedNode, WatchedService
 from pawl.core.verify.availability.applications import Applications, Availability, Circumstances
 from pawl.core.verify.availability.tracker import Tracker

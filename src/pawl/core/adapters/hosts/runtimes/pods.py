@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 from pawl.core.adapters.hosts.runtimes.manifest import Manifest
+from pawl.core.model.commands import command
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.images import digest_of, version_of
 from pawl.core.model.json_input import decode_json
@@ -121,7 +122,7 @@ def facts_of(
     running = next((c for c in found if c.state == RUNNING), None)
     facts: dict[str, Any] = {
         "pod": True,
-        "logs": f"tail /var/log/pods/kube-system_{component}-*/{component}/*.log",
+        "logs": command(t"tail /var/log/pods/kube-system_{component}-*/{component}/*.log"),
         "since": running.since if running else placed.get(component, 0.0),
     }
     image, desired = _desired_state(text, component)

@@ -26,6 +26,7 @@ from pawl.core.adapters.hosts.runtimes.pods import CRICTL_PRELUDE
 from pawl.core.adapters.hosts.runtimes.units import Units
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.model.changes import UnannouncedChange
+from pawl.core.model.commands import suggestion
 from pawl.core.model.errors import CheckExpired, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.cluster import FileChecksums
 from pawl.core.model.facts.flags import value_of
@@ -123,8 +124,10 @@ class StaticPods:
             for file in (f for f in files if f.name in lacks):
                 if file.path is None:
                     raise StepFailed(
-                        f"{image} does not contain {file.name}, and there is no local copy. Run "
-                        f"`pawl artifact fetch {component} {version}`, then `pawl run`."
+                        suggestion(
+                            t"{image} does not contain {file.name}, and there is no local copy. "
+                            t"Run `pawl artifact fetch {component} {version}`, then `pawl run`."
+                        )
                     )
                 await self._hosts.send(host, file.path, posixpath.join(directory, file.name))
 

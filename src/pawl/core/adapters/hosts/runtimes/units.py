@@ -16,6 +16,7 @@ from functools import partial
 
 from pawl.core.adapters.artifacts.catalog import RELEASED_WITH
 from pawl.core.adapters.hosts import flagcheck, hashing, scripts, unit_reader
+from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.adapters.hosts.runtimes import containerd
 from pawl.core.adapters.hosts.runtimes.transfers import Transfers
 from pawl.core.adapters.hosts.ssh import SshHosts, changed_files
@@ -23,6 +24,7 @@ from pawl.core.formats.host_config import unit_edits
 from pawl.core.formats.host_config.units import Unit
 from pawl.core.model.binaries import contains_files
 from pawl.core.model.changes import UnannouncedChange
+from pawl.core.model.commands import suggestion
 from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.cluster import FileChecksums
@@ -332,8 +334,18 @@ class Units:
         """Return a component's systemd unit, which is empty for a static pod."""
         if not (name := self._layout.unit_of(component)):
             return Unit(component)
-        connections, seconds = self._hosts.connections, self._hosts.call_seconds
-        return await unit_reader.read(connections, host, name, component, seconds)
+        result = await self._hosts.connections.query(
+            host,
+            ["/bin/sh", "-s", "--", name],
+            timeout=self._hosts.call_seconds,
+            stdin=f'{unit_reader.FUNCTIONS}print_unit "$1" && echo end\n',
+        )
+        if not result.out.rstrip().endswith("\nend"):
+            raise Unreachable(f"Reading {name} on {host} failed: {result.error_line[-300:]}")
+        with parsing_output_of(host):
+            unit = unit_reader.parse(result.out, name, component)
+            unit.flags()  # raises an error for an oversized command line
+        return unit
 
     async def stop(
         self,
@@ -364,14 +376,19 @@ class Units:
                 return
             if state == "active" and await self._was_restarted(host, unit):
                 raise Temporary(
-                    f"{unit} on {host} was started again after pawl stopped it; if this repeats, "
-                    f"check the units in `systemctl list-dependencies --reverse {unit}`",
+                    suggestion(
+                        t"{unit} on {host} was started again after pawl stopped it; if this "
+                        t"repeats, check the units in `systemctl list-dependencies --reverse "
+                        t"{unit}`"
+                    ),
                     delay=1.0,
                 )
             if time.monotonic() >= end:
                 raise Temporary(
-                    f"{unit} on {host} is still {state} {timeout:g} s after SIGTERM; "
-                    f"pawl never sends SIGKILL; check `journalctl -u {unit}` on the host",
+                    suggestion(
+                        t"{unit} on {host} is still {state} {timeout:g} s after SIGTERM; pawl "
+                        t"never sends SIGKILL; check `journalctl -u {unit}` on the host"
+                    ),
                     delay=5.0,
                 )
             await asyncio.sleep(POLL_SECONDS)
