@@ -172,6 +172,18 @@ class SimHosts(SimPort):
         world, _ = await self.reach(host)
         return world.installing.get(host, "")
 
+    async def renew_certificates(self, host: str, directory: str, epoch: int) -> str:
+        world, found = await self.guarded(host, epoch)
+        world.trigger("before", "renew-certificates", host)
+        await self._process.spend(2.0)
+        for path in found.certificates:
+            if path.endswith("/apiserver.crt") and path != f"{directory}/apiserver.crt":
+                raise StepFailed(f"kubeadm certs renew failed: {directory} has no certificates.")
+        found.certificates = dict.fromkeys(found.certificates, world.now + YEAR)
+        world.changed("renew-certificates", host)
+        world.trigger("after", "renew-certificates", host)
+        return world.kubeadm_config
+
     async def has_v2_data(
         self, host: str, etcd: EtcdSettings, etcdutl_checksums: Collection[str]
     ) -> bool:
@@ -289,17 +301,6 @@ class SimKubeadm(SimPort):
         _, found = await self._hosts.guarded(host, epoch)
         minors = found.package_sources.get(path, ())
         found.package_sources[path] = tuple(new if minor == old else minor for minor in minors)
-
-    async def renew(self, host: str, directory: str, epoch: int) -> None:
-        world, found = await self._hosts.guarded(host, epoch)
-        world.trigger("before", "renew-certificates", host)
-        await self._process.spend(2.0)
-        for path in found.certificates:
-            if path.endswith("/apiserver.crt") and path != f"{directory}/apiserver.crt":
-                raise StepFailed(f"kubeadm certs renew failed: {directory} has no certificates.")
-        found.certificates = dict.fromkeys(found.certificates, world.now + YEAR)
-        world.changed("renew-certificates", host)
-        world.trigger("after", "renew-certificates", host)
 
 
 class SimRuntime(SimPort):

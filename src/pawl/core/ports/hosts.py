@@ -133,6 +133,14 @@ class Hosts(Protocol):
         """Delete the staged files of a component version, unless the host is set to run them."""
         ...
 
+    async def renew_certificates(self, host: str, directory: str, epoch: int) -> str:
+        """Renew the host's certificates with its kubeadm, and return that kubeadm's version.
+        `directory` is kubeadm's certificate directory.
+
+        Raises `StepFailed` with kubeadm's last output.
+        """
+        ...
+
     async def has_v2_data(
         self, host: str, etcd: EtcdSettings, etcdutl_checksums: Collection[str]
     ) -> bool:
@@ -241,14 +249,6 @@ class Kubeadm(Protocol):
 
     async def set_package_minor(self, host: str, path: str, old: str, new: str, epoch: int) -> None:
         """Replace the minor version of the Kubernetes repository in a package source file."""
-        ...
-
-    async def renew(self, host: str, directory: str, epoch: int) -> None:
-        """Renew all kubeadm-managed certificates on the host, without restarting anything.
-        `directory` is kubeadm's certificate directory.
-
-        Raises `StepFailed` with kubeadm's last output.
-        """
         ...
 
 

@@ -122,6 +122,10 @@ class Kube(Protocol):
         registry (k8s.gcr.io) with the current one. With `lower`, revert the ConfigMap instead."""
         ...
 
+    async def bind_cluster_admins(self) -> None:
+        """Create the ClusterRoleBinding kubeadm:cluster-admins, unless it exists."""
+        ...
+
     async def cordon(self, node: str, owner: str) -> bool:
         """Cordon the node, disable its scale-down, and record `owner` as the one who cordoned it.
         Returns False if someone else has already cordoned it."""

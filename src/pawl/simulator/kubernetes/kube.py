@@ -124,6 +124,9 @@ class SimKube(SimPort):
             world.kubeadm_config or version, version, key=Version.parse
         )
 
+    async def bind_cluster_admins(self) -> None:
+        (await self._call_api()).configured.add("kubeadm:cluster-admins")
+
     async def cordon(self, node: str, owner: str) -> bool:
         world = await self._call_api()
         found = world.nodes[node]

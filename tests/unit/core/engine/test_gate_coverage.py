@@ -16,14 +16,14 @@ PORTS = {
         kube.Kube,
         "evict restart delete_node",
         "watch pods_on write_record read_record kubeadm_config add_kubeadm_flags cordon uncordon "
-        "kubeadm_state set_kubeadm_version set_etcd_tag "
+        "kubeadm_state set_kubeadm_version set_etcd_tag bind_cluster_admins "
         "set_scale_down taint untaint restart_denial forced_restarts lease_holders "
         "set_load_balancer_exclusion check_pod delete_pod_copies eviction_denial "
         "latest_warning replica_status cpu_utilization volumes_attached",
     ),
     "hosts": (
         hosts.Hosts,
-        "reboot",
+        "reboot renew_certificates",
         "claim postpone_recovery record_plan plan_status uptime component_log file_identity "
         "active_package_manager remove_staged watch_cordon has_v2_data restore_snapshot write_note "
         "has_program",
@@ -50,7 +50,7 @@ PORTS = {
     ),
     "kubeadm": (
         hosts.Kubeadm,
-        "upgrade renew write",
+        "upgrade write",
         "list_images pull_image restore_cri_socket set_package_minor preview differences",
     ),
     "driver": (

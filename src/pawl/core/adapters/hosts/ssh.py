@@ -78,6 +78,9 @@ _ARMING_VERBS = ("stop", "stop-pod", "record", "socket", "cordon")
 """The subcommands of guard.sh that can start a host's watchdog."""
 POSTPONE_TIMEOUT_SECONDS = 30.0
 """The longest time for which an unresponsive host delays the next renewal on the other hosts."""
+RENEW_SECONDS = 120.0
+"""The timeout for renewing a host's certificates, which normally takes a few seconds."""
+_KUBEADM_VERSION = "PATH=$PATH:/usr/local/bin:/opt/bin; kubeadm version -o short"
 MAX_TTL_FACTOR = 4.0
 """The maximum factor by which pawl extends the time for which a safety check stays valid
 (`CHECK_TTL_SECONDS`) on a host with high latency."""
@@ -298,6 +301,10 @@ class SshHosts:
     async def remove_staged(self, host: str, component: str, version: str, epoch: int) -> None:
         directory = posixpath.join(self._layout.root, component)
         await self.guarded(host, epoch, "script", _REMOVE_STAGED, directory, version)
+
+    async def renew_certificates(self, host: str, directory: str, epoch: int) -> str:
+        await self.guarded(host, epoch, "renew", directory, timeout=RENEW_SECONDS)
+        return (await self.query(host, ["/bin/sh", "-c", _KUBEADM_VERSION])).strip()
 
     async def has_v2_data(
         self, host: str, etcd: EtcdSettings, etcdutl_checksums: Collection[str]

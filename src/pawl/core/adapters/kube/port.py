@@ -27,6 +27,7 @@ from pawl.core.adapters.kube.paths import namespaced_path, object_path, segment
 from pawl.core.adapters.kube.pods import CORDONED_BY, pod_of
 from pawl.core.adapters.kube.replicas import RESTARTED_AT, replica_status
 from pawl.core.adapters.kube.watch import LAST_WAIT, OnChange, watch
+from pawl.core.formats.kubeadm_objects import CLUSTER_ADMINS
 from pawl.core.model.errors import Temporary, Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import KubeadmState, Taint
@@ -255,6 +256,9 @@ class ApiKube:
         text = (current.data or {}).get(CLUSTER_CONFIGURATION_KEY, "")
         if text and (changed := (for_rollback if lower else for_version)(text, version)) != text:
             await self._write_kubeadm_config(current, changed)
+
+    async def bind_cluster_admins(self) -> None:
+        await self._client.done("POST", PATHS["ClusterRoleBinding"], CLUSTER_ADMINS, 409)
 
     async def add_kubeadm_flags(self, flags: Sequence[str]) -> None:
         current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()

@@ -9,7 +9,6 @@ from pawl.core.adapters.kube.objects import IgnoredResponse
 from pawl.core.adapters.kube.paths import namespaced_path, object_path
 from pawl.core.adapters.kube.port import node_path
 from pawl.core.adapters.kubeadm.commands import join_documents
-from pawl.core.formats.kubeadm_objects import CLUSTER_ADMINS
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.model.kube.api_objects import ConfigMapPart
@@ -77,11 +76,6 @@ async def config_file(client: KubeClient, version: str, node: str, endpoint: Jso
 async def annotate_cri_socket(client: KubeClient, node: str, socket: str) -> None:
     body = {"metadata": {"annotations": {_CRI_SOCKET: socket}}}
     await client.send("PATCH", node_path(node), body, IgnoredResponse, patch=True)
-
-
-async def bind_cluster_admins(client: KubeClient) -> None:
-    """Create the ClusterRoleBinding that `kubeadm upgrade apply` 1.29 creates, if it is missing."""
-    await client.done("POST", PATHS["ClusterRoleBinding"], CLUSTER_ADMINS, 409)
 
 
 async def _config_map(client: KubeClient, name: str, key: str) -> str:

@@ -13,7 +13,7 @@ from pawl.core.adapters.kube import kubeadm_config
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kubeadm import cluster, commands, kubelet_files, objects
 from pawl.core.adapters.kubeadm.preview import Preview
-from pawl.core.adapters.kubeadm.rendering import Renderer, installed_kubeadm
+from pawl.core.adapters.kubeadm.rendering import Renderer
 from pawl.core.formats import package_sources
 from pawl.core.model.actions import StageImages, SyncKubeadmConfig
 from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
@@ -22,17 +22,12 @@ from pawl.core.model.facts import flags, kubeadm_flags
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.settings.layout import KUBELET_CONFIG, LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig
-from pawl.core.model.version import Minor
-from pawl.core.model.version_table import KUBEADM_CLUSTER_ADMINS_MIGRATION
 from pawl.core.ports.artifacts import Artifacts
 from pawl.core.ports.hosts import HostRelease, KubeadmPart
 
 KUBEADM_SECONDS = 900.0
 """The timeout in seconds for a kubeadm command. `kubeadm upgrade` waits up to 5 minutes for each
 component that it changes (`timeouts`, v1beta4)."""
-RENEW_SECONDS = 60.0
-"""The timeout in seconds for `kubeadm certs renew all`, which normally takes a few seconds,
-including its requests to the API."""
 
 
 class LiveKubeadm:
@@ -112,13 +107,6 @@ class LiveKubeadm:
         before = await self._hosts.read_file(host, path) or ""
         if (after := package_sources.with_minor(before, old, new)) != before:
             await self._hosts.write_file(host, path, before, after, epoch)
-
-    async def renew(self, host: str, directory: str, epoch: int) -> None:
-        # The installed kubeadm can be newer than the cluster, for example after a manual attempt.
-        installed = await installed_kubeadm(self._hosts, host)
-        if installed and Minor.parse(installed.version) == KUBEADM_CLUSTER_ADMINS_MIGRATION:
-            await cluster.bind_cluster_admins(self._client)
-        await self._hosts.guarded(host, epoch, "renew", directory, timeout=RENEW_SECONDS)
 
     async def _apply(
         self, host: str, release: HostRelease, update: ObjectUpdate, epoch: int

@@ -150,16 +150,3 @@ async def test_old_kube_proxy_pods_are_deleted_only_on_control_planes(rig: Node)
     )
     found = [pod["metadata"] for pod in await rig.client.list_all(f"{CORE}/pods", Json)]
     assert [pod["name"] for pod in found if "deletionTimestamp" in pod] == ["old"]
-
-
-@pytest.mark.parametrize(("installed", "bound"), [("1.28.4", False), ("1.29.4", True)])
-async def test_cluster_admins_are_bound_before_kubeadm_1_29_renews_certificates(
-    rig: Node, installed: str, bound: bool
-) -> None:
-    path = f"{BINDINGS}/kubeadm:cluster-admins"
-    await rig.client.done("DELETE", path, None, 404)
-    kubeadm = rig.directory / "sshd/sshd-bin/kubeadm"
-    kubeadm.write_text(f"#!/bin/sh\necho v{installed}\n")
-    kubeadm.chmod(0o755)
-    await rig.kubeadm.renew(HOST, "/etc/kubernetes/pki", 1)
-    assert (await rig.client.find(path, Json) is not None) == bound
