@@ -4,5 +4,6 @@
   description: Finds removed APIs and fields in Kubernetes manifests for a target minor version.
   entry: pawl lint --fail-on blockers
   language: python
+  language_version: python3.15
   types_or: [yaml, json]
   require_serial: true

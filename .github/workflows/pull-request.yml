@@ -1,5 +1,5 @@
-# Runs `make test` on the oldest and the newest supported Python, the conformance and security
-# tests, `make demo`, and the tests of the workstation's code on macOS.
+# Runs `make test`, the conformance and security tests, `make demo`, and the tests
+# of the workstation's code on macOS.
 name: pull request
 on:
   pull_request:
@@ -12,17 +12,13 @@ jobs:
   test:
     runs-on: ubuntu-latest
     timeout-minutes: 30
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.15"]
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
       - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
       - run: make test
   adapters:
     name: conformance and security tests
@@ -32,8 +28,11 @@ jobs:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
+      - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
+        with:
+          python-version-file: .python-version
       - run: sudo rm -rf /usr/local/lib/android # a runner guarantees only 14 GB of disk space
-      - run: sudo tools/setup test tools/check conformance
+      - run: sudo PAWL_PYTHON="$(command -v python)" tools/setup test tools/check conformance
   demo:
     # This job has never run. Once it passes, remove the label here and in docs/project/lab.md.
     name: make demo (untested)
@@ -43,8 +42,11 @@ jobs:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
+      - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
+        with:
+          python-version-file: .python-version
       - run: sudo rm -rf /usr/local/lib/android # a runner guarantees only 14 GB of disk space
-      - run: sudo make demo
+      - run: sudo PAWL_PYTHON="$(command -v python)" make demo
   macos:
     runs-on: macos-latest
     timeout-minutes: 30
@@ -54,7 +56,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
         with:
-          python-version: "3.15"
+          python-version-file: .python-version
       - run: python -m pip install '.[web]' hypothesis pytest pytest-timeout
       - run: sudo ifconfig lo0 alias 127.0.0.2 # the fake API server's second address
       - run: >-

@@ -19,6 +19,9 @@ jobs:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
+      - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
+        with:
+          python-version-file: .python-version
       - run: tools/setup python python -m tools.release_data update | tee -a "$GITHUB_STEP_SUMMARY"
         shell: bash # enables pipefail
       - name: Open or update the pull request

@@ -16,6 +16,9 @@ jobs:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
+      - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
+        with:
+          python-version-file: .python-version
       - name: Check that the tag matches the package version
         run: test "$GITHUB_REF_NAME" = "v$(tools/setup python hatchling version)"
       - run: make test

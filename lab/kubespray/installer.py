@@ -3,7 +3,6 @@
 import os
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import yaml
@@ -47,11 +46,14 @@ class Kubespray:
         marker = self._directory / "installed"
         if marker.exists():
             return
-        pip = self._environment / "bin/pip"
-        if not pip.exists():
-            run([sys.executable, "-m", "venv", str(self._environment)], timeout=300)
+        # Kubespray pins an Ansible release that does not support pawl's Python.
+        environment = str(self._environment)
+        run(
+            ["uv", "venv", "--clear", "--no-project", "--python", ">=3.11,<3.14", environment],
+            timeout=300,
+        )
         requirements = ("-r", str(self.checkout / "requirements.txt"), _MITOGEN)
-        run([str(pip), "install", "--no-compile", *requirements], timeout=900)
+        run(["uv", "pip", "install", "--python", environment, *requirements], timeout=900)
         self._write_inventory()
         self.prepare()
         self.playbook("cluster.yml")

@@ -105,5 +105,5 @@ class VirtualClock:
 
 
 def count_from(start: int) -> Iterator[int]:
-    """Return a counter that can be copied, which `itertools.count` cannot since Python 3.14."""
+    """Return a counter that can be copied, which `itertools.count` cannot."""
     return iter(range(start, sys.maxsize))

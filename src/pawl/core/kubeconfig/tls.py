@@ -22,7 +22,7 @@ def client_context(*, ca_file: Path | str = "", ca_pem: str = "") -> ssl.SSLCont
     ca_pem = ca_pem.encode("ascii", "ignore").decode()  # a bundle may have comments in UTF-8
     context = ssl.create_default_context(cafile=ca_file or None, cadata=ca_pem or None)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    # Python 3.13 requires key usage and key identifier extensions, which many cluster CAs lack.
+    # Python requires key usage and key identifier extensions, which many cluster CAs lack.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     # The cluster's CA may be an intermediate of a root that the bundle omits.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN

@@ -2,10 +2,10 @@
 # Creates the disks of a new Debian host with a checkout in /root/pawl. Then runs COMMAND in a
 # chroot, which is much faster than an emulated CPU. Needs its own mount and PID namespaces.
 #
-# usage: disks.sh ROOT_FILE_SYSTEM CHECKOUT WORK COMMAND...
+# usage: disks.sh ROOT_FILE_SYSTEM CHECKOUT PYTHON_PREFIX WORK COMMAND...
 set -eu
-base=$1 checkout=$2 work=$3 root=$3/mount
-shift 3
+base=$1 checkout=$2 python=$3 work=$4 root=$4/mount
+shift 4
 
 mkfs.ext4 -q -d "$base" "$work/root.img" 40G
 mkfs.ext4 -q -d "$base/boot" -L boot "$work/boot.img" 512M
@@ -26,9 +26,15 @@ chroot . systemctl --quiet mask timers.target
 mkdir -p root/pawl root/.cache/pawl
 tar -C "$checkout" -c Makefile pyproject.toml requirements.lock lab src tests/support tools | tar -C root/pawl -x
 [ ! -d "$work/cache" ] || mv "$work/cache/artifacts" root/.cache/pawl
+# Debian has no Python 3.15, which pawl's users bring.
+tar -C / -c "${python#/}/bin/python3.15" "${python#/}/lib/python3.15" | tar -x
+find "$python/lib" -maxdepth 1 -name 'libpython3.15*' -exec cp -a {} ".$python/lib" ';'
+[ -e usr/local/bin/python3.15 ] || ln -s "$python/bin/python3.15" usr/local/bin
 # Downloads use the test host's trusted CAs and name servers.
 cp /etc/ssl/certs/ca-certificates.crt etc/ssl/certs/
 printf '[global]\ncert = /etc/ssl/certs/ca-certificates.crt\n' >etc/pip.conf
+mkdir -p etc/uv
+echo 'system-certs = true' >etc/uv/uv.toml
 cp --remove-destination /etc/resolv.conf etc/
 apt-config dump Acquire::Check-Date Acquire::Check-Valid-Until >etc/apt/apt.conf.d/test-host
 

@@ -3,6 +3,7 @@
 import os
 import socket
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -77,7 +78,10 @@ def _create_disks(image: Path, work: Path) -> None:
         prepare = ["tools/setup", "demo", "python", builder, OLD]
     script = Path(__file__).with_name("disks.sh")
     command = ["unshare", "--mount", "--pid", "--kill-child", "sh"]
-    run([*command, *map(str, (script, image, ROOT, work)), *prepare], timeout=_TIMEOUT)
+    run(
+        [*command, *map(str, (script, image, ROOT, sys.base_prefix, work)), *prepare],
+        timeout=_TIMEOUT,
+    )
 
 
 def _qemu_command(image: Path, guest: Guest) -> list[str]:
