@@ -18,7 +18,6 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 import yaml
 from msgspec.structs import replace
@@ -27,10 +26,8 @@ from pawl.core.adapters.clock import SystemClock
 from pawl.core.adapters.prometheus import AlertmanagerSilences
 from pawl.core.adapters.prometheus.http import Http
 from pawl.core.adapters.prometheus.rulefiles import load_rules
-from pawl.core.adapters.store import SqliteJournal
-from pawl.core.model.events import Backtested
 from pawl.core.model.settings.metrics import MetricsConfig
-from pawl.core.model.verification import BacktestResult, MetricResult
+from pawl.core.model.verification import MetricResult
 from pawl.core.ports.metrics import MetricsRefused
 from pawl.core.ports.silences import Matcher, Silence
 from pawl.core.verify.analysis.catalog import CATALOG
@@ -411,8 +408,6 @@ def test_backtest_passes_on_healthy_history(configured: Path) -> None:
     assert all(w["end"] > found["at"] - SPAN - 300 for w in found["windows"]
                if w["outcome"] == "fail")  # fmt: skip
     assert code in (0, 1)
-    journal = SqliteJournal(configured.parent / ".pawl/shop/journal.db")
-    assert journal.find(Backtested)[-1].result == msgspec.convert(found, BacktestResult)
 
 
 # Silences

@@ -8,6 +8,7 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
+from pawl.app.operator_commands import accept_regressions
 from pawl.app.planning.goal import Goal
 from pawl.app.planning.plan import plan_with_state
 from pawl.app.reporting.report import promotion_blocker
@@ -59,7 +60,7 @@ from support.sim.metrics_server import SimMetrics
 POLICY = PolicyConfig(
     approvals=(),
     soak=SoakConfig(etcd=20.0, control_plane=20.0, node=300.0),
-    metric_checks=MetricChecksPolicy(mode="block", soak_extension=1200.0),
+    metric_checks=MetricChecksPolicy(soak_extension=1200.0),
 )
 
 
@@ -270,14 +271,33 @@ async def test_takeover_ignores_the_clock_skew_of_the_previous_runner() -> None:
 
 
 @virtual
-async def test_operator_can_resume_after_a_reported_regression() -> None:
-    upgrade = MonitoredUpgrade()
+async def test_failed_check_needs_an_acceptance() -> None:
+    upgrade = MonitoredUpgrade(workers=3)
+    upgrade.metrics.latency_on_new = 1.6
+    assert f"`pawl approve {RUN} --reason REASON`" in (await upgrade.run()).why
+    started = len(of_type(upgrade.events, StepStarted))
+    resume(upgrade.cluster)
+    assert (await upgrade.run("resumed")).outcome == "paused"
+    assert len(of_type(upgrade.events, StepStarted)) == started
+    accepted = accept_regressions(upgrade.cluster.session(), RUN, by="ada", why="It is known.")
+    assert any("http-latency" in key for key in accepted)
+    resume(upgrade.cluster)
+    result = await upgrade.run("accepted")
+    assert result.outcome == "done", result.why
+    assert len(upgrade.pauses) == 2, "the accepted regression paused the run again"
+
+
+@pytest.mark.parametrize("remedy", ["repair", "no metrics"])
+@virtual
+async def test_failed_check_needs_no_acceptance_once_it_is_gone(remedy: str) -> None:
+    upgrade = MonitoredUpgrade(workers=2)
     upgrade.metrics.latency_on_new = 1.6
     assert (await upgrade.run()).outcome == "paused"
+    upgrade.metrics.latency_on_new = 1.0
     resume(upgrade.cluster)
-    result = await upgrade.run("resumed")
+    session = upgrade.session("b") if remedy == "repair" else upgrade.cluster.session("b")
+    result = await run_plan(upgrade.cluster, upgrade.plan, session=session, holder="b")
     assert result.outcome == "done", result.why
-    assert len(upgrade.pauses) == 1, "the same regression paused the run again"
 
 
 @virtual

@@ -103,22 +103,23 @@ def accept(cluster: Cluster, doubt: PromotionBlocker, *, by: str, why: str) -> A
 
 
 def accept_regressions(cluster: ClusterPorts, run: str, *, by: str, why: str) -> tuple[str, ...]:
-    """Accept the application regressions for which a run is paused, and return their subjects.
+    """Accept the regressions and failed metric checks that stop a run, and return their subjects.
 
     Raises:
         PawlError: No reason was given.
         Refused: The run is not paused because of a regression.
     """
     view = read_run_state(cluster.journal, require_unfinished(cluster.journal, run))
-    if not view.regressions:
-        raise Refused([f"run {view.run} is not paused because of an application regression"])
+    subjects = tuple(view.unaccepted_regressions or view.regressions)
+    if not subjects:
+        raise Refused([f"run {view.run} is not paused because of a regression"])
     if not (why := why.strip()):
         raise PawlError("accepting a regression requires a reason for the journal: pass --reason")
     now = cluster.clock.now()
     cluster.journal.append(
         Approved(at=now, run=view.run, digest=view.plan, name=APPLICATION_HEALTH, by=by, why=why)
     )
-    return tuple(view.regressions)
+    return subjects
 
 
 def record_plan_author(cluster: ClusterPorts, plan: Plan, *, by: str) -> None:
@@ -190,7 +191,7 @@ def is_already_paused(view: RunState) -> bool:
 def needs_resume(plan: Plan, view: RunState) -> bool:
     """Return whether a run can continue only after `resume`.
 
-    Resuming also accepts the results of the metric checks. It is therefore not used for a run that
+    Resuming also waives inconclusive metric checks. It is therefore not used for a run that
     was interrupted, that stopped for an approval, or that has yet to report a failed metric check.
     """
     if view.aborted or view.outcome in ENDED:

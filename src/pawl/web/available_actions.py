@@ -134,7 +134,7 @@ def _describe(action: Action, context: ActionContext) -> tuple[str, str]:
             done = f"{len(plan.steps) - len(remaining)} of {len(plan.steps)} steps"
             has_fault = view.outcome == "failed" or not is_operator(view.paused_by or "pawl")
             advice = "Fix the cause first. " if has_fault else ""
-            if view.paused_by == GATES:
+            if view.paused_by == GATES and not view.unaccepted_regressions:
                 advice = "This accepts the result of the metric checks. "
             return "Resume", f"{advice}The run resumes{step}, after {done}."
         case "accept":

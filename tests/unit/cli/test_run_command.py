@@ -640,7 +640,7 @@ def test_support_bundle_is_written_when_the_cluster_is_down(workspace: Workspace
 def test_run_records_a_resume_only_if_the_run_needs_one(
     workspace: Workspace, busy: FileLock, outcome: str, paused_by: str, option: str, resumes: int
 ) -> None:
-    """A resume accepts the results of the metric checks."""
+    """A resume waives inconclusive metric checks."""
     plan, journal, why = workspace.plan, workspace.journal, "Stopped."
     if outcome == "approval":
         outcome, why = "paused", approval_request(plan, next(s for s in plan.steps if s.approval))

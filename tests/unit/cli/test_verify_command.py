@@ -14,6 +14,7 @@ from pawl.cli.main import exit_code
 from pawl.core.model.errors import ConfigError, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.settings.metrics import MetricsConfig
+from pawl.core.model.settings.policy import MetricChecksPolicy, PolicyConfig
 from support.cluster_states import cluster, config
 
 
@@ -29,13 +30,24 @@ def test_unreachable_cluster_exits_3() -> None:
     assert exit_code(caught.value) == 3
 
 
+@pytest.mark.parametrize("settings", [{}, {"mode": "backtested"}, {"mode": "block"}])
+def test_checks_pause_a_run_without_a_backtest(settings: dict[str, Any]) -> None:
+    configured = replace(
+        config(cluster()),
+        metrics=MetricsConfig(url="https://127.0.0.1:1"),
+        policy=PolicyConfig(metric_checks=MetricChecksPolicy(**settings)),
+    )
+    setup = MetricsWiring(configured, AsyncExitStack()).gating
+    assert setup is not None
+    assert setup.advisory_reason is None
+
+
 def test_missing_metrics_and_unknown_checks_are_config_errors() -> None:
-    unused: Any = None
     configured = config(cluster())
     with pytest.raises(ConfigError, match="no metrics are configured"):
-        MetricsWiring(configured, unused, unused, AsyncExitStack()).require_collector()
+        MetricsWiring(configured, AsyncExitStack()).require_collector()
     configured = replace(configured, metrics=MetricsConfig(url="https://127.0.0.1:1"))
-    wiring = MetricsWiring(configured, unused, unused, AsyncExitStack())
+    wiring = MetricsWiring(configured, AsyncExitStack())
     assert [g.name for g in wiring.require_collector(["http-latency"]).gates] == ["http-latency"]
     with pytest.raises(ConfigError, match="unknown metric check cpuu; known: "):
         wiring.require_collector(["cpuu"])

@@ -1,6 +1,6 @@
 """Build the metrics client and the metric checks, as configured in pawl.yaml."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from functools import cached_property
 
@@ -8,15 +8,10 @@ from pawl.core.adapters.prometheus import AlertmanagerSilences, PrometheusMetric
 from pawl.core.adapters.prometheus.http import Http
 from pawl.core.adapters.prometheus.rulefiles import load_rules
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.events import Backtested
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.metrics import MetricsConfig
-from pawl.core.ports.clock import Clock
-from pawl.core.ports.journal import Journal
-from pawl.core.verify.analysis import replay
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.checks import MetricCheck, effective_checks
-from pawl.core.verify.analysis.replay import MAX_FALSE_ALARM_RATE
 from pawl.core.verify.analysis.rules import Rule
 from pawl.core.verify.checks.collector import MetricsCollector
 from pawl.core.verify.checks.monitor import MetricCheckSetup
@@ -26,14 +21,12 @@ from pawl.core.verify.checks.silencing import SilenceSetup
 class MetricsWiring:
     """The components configured by the `metrics` section of pawl.yaml, created on first use.
 
-    `stack` closes their connections. Only `gating` opens the journal.
+    `stack` closes their connections.
     """
 
-    def __init__(
-        self, config: Config, journal: Callable[[], Journal], clock: Clock, stack: AsyncExitStack
-    ) -> None:
+    def __init__(self, config: Config, stack: AsyncExitStack) -> None:
         self._config, self._policy = config.metrics, config.policy.metric_checks
-        self._journal, self._clock, self._stack = journal, clock, stack
+        self._stack = stack
 
     @cached_property
     def metrics(self) -> PrometheusMetrics | None:
@@ -94,36 +87,15 @@ class MetricsWiring:
         return MetricsCollector(measurer.metrics, self._config, gates)
 
     @property
-    def digest(self) -> str:
-        """Return a hash of the metric check settings. A test of the checks on past data (a
-        backtest) is valid only while this hash is unchanged."""
-        config = self._config
-        query_settings = config and [
-            config.step,
-            config.rate_window,
-            config.warm_up,
-            config.placement,
-            config.labels,
-        ]
-        return replay.digest(self.gates, self.rules, query_settings)
-
-    @property
     def gating(self) -> MetricCheckSetup | None:
         """Return the metric checks for a run, or None if they are off or no metrics are
         configured."""
         policy = self._policy
         if self.measurer is None or policy.mode == "off":
             return None
-        advisory_reason = None
-        if policy.mode == "advisory":
-            advisory_reason = "because policy.metric_checks.mode is advisory."
-        elif policy.mode == "backtested":
-            stored, now = self._journal().find(Backtested), self._clock.now()
-            backtest = stored[-1].result if stored else None
-            advisory_reason = replay.backtest_blocker(
-                backtest, self.digest, MAX_FALSE_ALARM_RATE, now
-            )
-        return MetricCheckSetup(collector=self.measurer, advisory_reason=advisory_reason)
+        is_advisory = policy.mode == "advisory"
+        reason = "because policy.metric_checks.mode is advisory." if is_advisory else None
+        return MetricCheckSetup(collector=self.measurer, advisory_reason=reason)
 
     @cached_property
     def silencing(self) -> SilenceSetup | None:

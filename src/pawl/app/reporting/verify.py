@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import ConfigError, Unreachable
-from pawl.core.model.events import Backtested, RunEnded, RunStarted
+from pawl.core.model.events import RunEnded, RunStarted
 from pawl.core.model.run_state import ENDED
 from pawl.core.model.similar_findings import describe_unread
 from pawl.core.model.verification import BacktestResult, BacktestWindow, MetricEvaluation
@@ -113,25 +113,17 @@ async def run_backtest(
     *,
     windows: int,
     days: float,
-    save: bool,
     on_window: Callable[[BacktestWindow], None],
 ) -> BacktestResult:
-    """Measure the false alarm rate of the metric checks on past periods without an upgrade.
-
-    With `save`, the result is saved as the backtest that allows the checks to stop a run.
-    """
-    history = await backtest(
+    """Measure the false alarm rate of the metric checks on past periods without an upgrade."""
+    return await backtest(
         measurer,
-        digest=session.measuring.digest,
         now=session.clock.now(),
         count=windows,
         days=days,
         busy=_run_periods(session.journal, measurer.warm_up),
         on_window=on_window,
     )
-    if save:
-        session.journal.append(Backtested(at=history.at, run="", result=history))
-    return history
 
 
 def _run_periods(journal: Journal, warm_up: float) -> list[tuple[float, float]]:

@@ -53,7 +53,7 @@ class Session(ApiSession):
 
     @cached_property
     def measuring(self) -> MetricsWiring:
-        return MetricsWiring(self.config, lambda: self.journal, self.clock, self._stack)
+        return MetricsWiring(self.config, self._stack)
 
     @property
     def health_checks(self) -> MetricCheckSetup | None:

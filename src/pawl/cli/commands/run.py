@@ -73,7 +73,7 @@ async def approve(
     If you pass the ID of a completed run instead of a digest, you accept that run's problems, such
     as a failed post-run check or a missed availability target. `pawl upgrade` reports them
     until they are accepted. If you pass the ID of a run that the application health check
-    has paused, you accept the regressions that it reported.
+    or a metric check has paused, you accept the regressions that it reported.
 
     If the plan was rehearsed, pawl prints the result of the rehearsal first.
 
@@ -101,7 +101,7 @@ async def approve(
     async with wiring.open_session(config, offline=True, load=load) as session:
         if not names and digest in session.journal.runs():
             view = read_run_state(session.journal, digest)
-            if view.regressions and view.outcome not in ENDED:
+            if (view.regressions or view.unaccepted_regressions) and view.outcome not in ENDED:
                 by = by or current_operator()
                 accepted = operator_commands.accept_regressions(session, digest, by=by, why=reason)
                 print(f"{by} accepted the regression of {', '.join(accepted)}")
@@ -165,8 +165,9 @@ async def run(
 ) -> int:
     """Run an approved plan, or continue a run that was paused, failed or was killed.
 
-    A failed step is retried. Continuing a run that a metric check has paused accepts that check's
-    result. On a terminal, pawl prompts for each approval that is still missing.
+    A failed step is retried, and a failed metric check is evaluated again. An inconclusive metric
+    check that has paused the run is waived. On a terminal, pawl prompts for each approval that is
+    still missing.
 
     Ctrl-C stops the run at the next safe point and prints how to continue. A second Ctrl-C stops
     the run immediately, and you can still resume it. `-o table` shows a live view, or plain lines

@@ -106,9 +106,7 @@ async def verify(
     async with wiring.open_session(config, fallback=journal) as session:
         measurer = session.measuring.require_collector(check)
         if backtest:
-            return await _backtest(
-                session, measurer, journal, windows, days, output, save=not check
-            )
+            return await _backtest(session, measurer, journal, windows, days, output)
         evaluation = await evaluate_now(session, measurer, new, minutes)
     if output == "table":
         _print(evaluation, everything=all_)
@@ -170,18 +168,14 @@ async def _backtest(
     windows: int,
     days: float,
     output: Format,
-    *,
-    save: bool,
 ) -> int:
     def on_window(window: BacktestWindow) -> None:
         if output == "table" and sys.stderr.isatty():
             print(f"  {window.outcome:<12} {window.comparisons} comparisons", file=sys.stderr)
 
-    history = await run_backtest(
-        session, measurer, windows=windows, days=days, save=save, on_window=on_window
-    )
+    history = await run_backtest(session, measurer, windows=windows, days=days, on_window=on_window)
     if output == "table":
-        _print_history(history, session, save=save and not journal.error)
+        _print_history(history)
     else:
         sys.stdout.write(tabular.document(history, output))
     if history.rate is None or history.errors:
@@ -190,7 +184,7 @@ async def _backtest(
     return journal.exit_code(exit_codes.FINDINGS if is_too_noisy else exit_codes.DONE)
 
 
-def _print_history(history: BacktestResult, session: Session, *, save: bool) -> None:
+def _print_history(history: BacktestResult) -> None:
     for window in history.windows:
         if window.outcome == "fail":
             print(
@@ -213,15 +207,6 @@ def _print_history(history: BacktestResult, session: Session, *, save: bool) -> 
         f"False alarms: {history.alarms} of {history.conclusive_windows} past windows of "
         f"{replay.WINDOW_SECONDS / 60:.0f} min, {history.rate:.1%}{confidence}."
     )
-    if save:
-        advisory_reason = replay.backtest_blocker(
-            history, session.measuring.digest, MAX_FALSE_ALARM_RATE, history.at
-        )
-        print(
-            f"The checks cannot block a run: {advisory_reason}"
-            if advisory_reason
-            else "The checks can now block a run."
-        )
 
 
 # -- configured checks -------------------------------------------------------------------------

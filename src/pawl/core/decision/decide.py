@@ -281,6 +281,9 @@ def _wait_for_metric_checks(
     runner's clock may be wrong.
     """
     gates = view.metric_checks
+    if gates and gates.unaccepted:  # The next evaluation clears them, or pauses the run again.
+        why = f"{step.id} is waiting for another evaluation of the failed metric checks."
+        return Wait(why=why, until=now + POLL_SECONDS, step=step.id)
     if gates is None or not gates.blocking or not _upgrades_node(step.action):
         return None
     before = [

@@ -5,6 +5,7 @@ from anyio.abc import TaskGroup
 
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.model.actions import STAGING_ACTIONS
+from pawl.core.model.events import HealthChecksStarted
 from pawl.core.ports.journal import PREPARATION
 from pawl.core.verify.checks.monitor import MetricCheckMonitor, with_addresses
 from pawl.core.verify.checks.silencing import Silencer
@@ -33,6 +34,9 @@ class Monitors:
                 lambda: frozenset(run.live.hosts()),
             )
             group.start_soon(self._gates.keep)
+        elif record.view().metric_checks:  # No evaluation would end a wait for an earlier result.
+            why = "because pawl.yaml no longer enables them."
+            record.append(HealthChecksStarted(blocking=False, why=why, **record.stamp()))
         if ports.silencing is not None:
             self._silencer = Silencer(
                 ports.silencing,

@@ -412,7 +412,7 @@ class MetricResults(Detail, frozen=True, kw_only=True, tag="metric-results"):
 
 
 class Backtested(Detail, frozen=True, kw_only=True, tag="metric-backtest"):
-    """The result of `pawl verify --backtest`."""
+    """The result of `pawl verify --backtest` in a journal of pawl 0.6 or earlier."""
 
     result: BacktestResult
 

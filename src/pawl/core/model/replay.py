@@ -142,7 +142,10 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
                 waiting_since=None,
             )
         case Approved(name=name) if name == APPLICATION_HEALTH:
-            return replace(view, accepted_regressions=view.accepted_regressions | view.regressions)
+            if checks := view.metric_checks:
+                checks = replace(checks, accepted=(*checks.accepted, *checks.unaccepted))
+            accepted = view.accepted_regressions | view.regressions
+            return replace(view, accepted_regressions=accepted, metric_checks=checks)
         case Approved():
             return replace(
                 view,
@@ -226,7 +229,8 @@ def apply(view: RunState, event: AnyEvent) -> RunState:
             # Resuming from a verification pack's or an operator's pause does not acknowledge the
             # metric checks.
             if gates is not None and view.paused_by in ("", GATES):
-                gates = _accepted(gates)
+                is_waived = gates.verdict not in ("pass", "") and not gates.unaccepted
+                gates = replace(gates, waived=is_waived)
             return replace(
                 view,
                 resumes=view.resumes + 1,
@@ -340,12 +344,3 @@ def _reopen(view: RunState) -> RunState:
     if view.outcome in (*ENDED, WAITING):
         return view
     return replace(view, outcome="", outcome_why="", ended_at=None)
-
-
-def _accepted(gates: MetricCheckState) -> MetricCheckState:
-    """Mark the failed metric checks as accepted, because an operator resumed the run."""
-    return replace(
-        gates,
-        accepted=tuple(dict.fromkeys((*gates.accepted, *gates.failed))),
-        waived=gates.verdict not in ("pass", ""),
-    )

@@ -34,7 +34,7 @@ GATES = "metric-checks"
 the run."""
 APPLICATION_HEALTH = "application-health"
 """The initiator of a pause for an application regression, and the name of the approval that accepts
-the regression."""
+such a regression or a failed metric check."""
 SUPERSEDED = "a later run"
 """The actor in the `Aborted` event of a run that another one has superseded."""
 
@@ -50,8 +50,8 @@ class Activity(msgspec.Struct, frozen=True, kw_only=True):
 class MetricCheckState(msgspec.Struct, frozen=True, kw_only=True):
     """The latest result of a run's metric checks.
 
-    Running `pawl run` after the checks paused or timed out the run acknowledges that result. The
-    failures known at that time become `accepted`, and an inconclusive result is `waived`.
+    `pawl approve RUN` moves the `failed` checks to `accepted`. Resuming a run that the checks have
+    stopped without a failure means that an inconclusive result is `waived`.
     """
 
     blocking: bool = False
@@ -66,11 +66,16 @@ class MetricCheckState(msgspec.Struct, frozen=True, kw_only=True):
     lacks_data: bool = False
 
     @property
+    def unaccepted(self) -> list[str]:
+        """Return the failed checks that stop the run."""
+        return [key for key in self.failed if self.blocking and key not in self.accepted]
+
+    @property
     def open(self) -> bool:
         """Return whether the metric checks allow the run to continue."""
         if not self.blocking or self.verdict == "pass":
             return True
-        return self.waived and not set(self.failed) - set(self.accepted)
+        return self.waived and not self.unaccepted
 
 
 class StepState(msgspec.Struct, frozen=True, kw_only=True):
@@ -194,9 +199,10 @@ class RunState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def unaccepted_regressions(self) -> list[str]:
-        """Return the applications for which the run is paused, unless they were accepted."""
+        """Return the applications and the metric checks that stop the run until accepted."""
         accepted = self.accepted_regressions
-        return [name for name, healthy in self.regressions.items() if accepted.get(name) != healthy]
+        down = [name for name, healthy in self.regressions.items() if accepted.get(name) != healthy]
+        return down + (self.metric_checks.unaccepted if self.metric_checks else [])
 
     def skips(self, action: Action) -> bool:
         """Return whether the action is for a node or a host that the run continues without."""

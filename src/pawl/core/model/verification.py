@@ -108,11 +108,9 @@ class BacktestWindow(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BacktestResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The results of backtesting the metric checks on past data. `checks` is the digest of the
-    tested check configuration."""
+    """The results of backtesting the metric checks on past data."""
 
     at: float
-    checks: str
     windows: tuple[BacktestWindow, ...]
     errors: tuple[str, ...] = ()
 

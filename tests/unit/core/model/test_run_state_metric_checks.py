@@ -32,7 +32,7 @@ def test_resuming_an_unrelated_pause_does_not_waive_metric_checks(
 def test_failed_checks_are_remembered_while_the_run_is_paused() -> None:
     """Regression test: a later inconclusive evaluation erased the failure.
 
-    As a result, no node was rolled back automatically and resuming accepted nothing.
+    As a result, no node was rolled back automatically.
     """
     events = [
         HealthChecksStarted(blocking=True, **AT),
@@ -43,6 +43,7 @@ def test_failed_checks_are_remembered_while_the_run_is_paused() -> None:
     paused = fold(events).metric_checks
     assert paused is not None
     assert paused.failed == ("http-5xx/edge",)
-    resumed = fold([*events, Resumed(by="ada@ops", **AT)]).metric_checks
-    assert resumed is not None
-    assert resumed.accepted == ("http-5xx/edge",)
+    resumed = fold([*events, Resumed(by="ada@ops", **AT)])
+    assert resumed.unaccepted_regressions == ["http-5xx/edge"]
+    assert resumed.metric_checks is not None
+    assert not resumed.metric_checks.waived

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from pawl.core.model.verification import BacktestResult, BacktestWindow, Curve, MetricResult
+from pawl.core.model.verification import BacktestWindow, Curve, MetricResult
 from pawl.core.verify.analysis import charts, replay, silence
 from pawl.core.verify.analysis.catalog import CATALOG
 from pawl.core.verify.analysis.placement import pod_placements, workload_of
@@ -213,43 +213,6 @@ def test_silence_expires() -> None:
 
 
 # -- backtesting --
-
-
-def window(outcome: str) -> BacktestWindow:
-    return BacktestWindow(start=0.0, end=1.0, treated_as_new=("a",), outcome=outcome, why="")  # type: ignore[arg-type]
-
-
-def history(alarms: int, evaluated_count: int, gates: str = "d", at: float = 0.0) -> BacktestResult:
-    made = [window("fail")] * alarms + [window("pass")] * (evaluated_count - alarms)
-    return BacktestResult(at=at, checks=gates, windows=(*made, window("inconclusive")))
-
-
-@pytest.mark.parametrize(
-    ("found", "now", "why"),
-    [
-        (None, 0.0, "have not been backtested"),
-        (history(0, 40, gates="other"), 0.0, "have changed"),
-        (history(0, 40), 31 * 86400.0, "31 days old"),
-        (history(0, 19), 0.0, "only 19 past windows"),
-        (history(2, 40), 0.0, "2 of 40 past windows (5.0%"),
-        (history(0, 40), 0.0, ""),
-    ],
-)
-def test_only_checks_with_a_clean_backtest_may_block(
-    found: BacktestResult | None, now: float, why: str
-) -> None:
-    blocker = replay.backtest_blocker(found, "d", 0.02, now)
-    assert why in (blocker or "")
-    assert bool(blocker) == bool(why)
-
-
-def test_backtest_digest_covers_thresholds_and_rules() -> None:
-    from msgspec.structs import replace
-
-    changed = (replace(CATALOG[0], ratio=9.0), *CATALOG[1:])
-    assert replay.digest(CATALOG, ()) == replay.digest(CATALOG, ())
-    assert replay.digest(CATALOG, ()) != replay.digest(changed, ())
-    assert replay.digest(CATALOG, ()) != replay.digest(CATALOG, (RULE,))
 
 
 def test_backtest_windows_cover_the_period_without_overlap() -> None:

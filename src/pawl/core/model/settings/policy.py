@@ -144,11 +144,10 @@ class MetricChecksPolicy(Section, frozen=True, kw_only=True):
     section is set.
 
     `off`: the checks do not run. `advisory`: results are reported but never pause the run. `block`:
-    a failed or inconclusive check pauses the run. `backtested`: the checks are advisory at first,
-    and can pause the run once a backtest with `pawl verify` shows a false alarm rate of at most 2%.
+    a failed or inconclusive check pauses the run. `backtested` is another name for `block`.
     """
 
-    mode: Literal["off", "advisory", "backtested", "block"] = "backtested"
+    mode: Literal["off", "advisory", "backtested", "block"] = "block"
     """How metric check results affect a run."""
     interval: Annotated[Duration, Meta(ge=1)] = 30.0
     """Time between evaluations of the metric checks. A failure counts only if the next

@@ -3,76 +3,26 @@
 In each window, a different subset of the nodes is treated as new, so every failure is a false
 alarm. As in a real run, the window is evaluated repeatedly as it grows, and a failure counts only
 if the next poll confirms it.
-
-Zero false alarms in n windows only bounds the true rate to about 3 / n, so a minimum number of
-windows is required.
 """
 
-import hashlib
 import random
 from collections.abc import Iterator, Sequence
 from typing import Literal
 
 import msgspec
 
-from pawl.core.model.verification import BacktestResult, BacktestWindow, MetricResult
-from pawl.core.verify.analysis.checks import MetricCheck
+from pawl.core.model.verification import BacktestWindow, MetricResult
 from pawl.core.verify.analysis.evaluation import evaluate_checks
 from pawl.core.verify.analysis.results import summarize_results
-from pawl.core.verify.analysis.rules import Rule
 from pawl.core.verify.analysis.series import WARM_UP, Line, MetricComparison, within
 
 WINDOW_SECONDS = 1200.0
 """The length in seconds of one past time window on which the metric checks are backtested. It
 equals a canary soak including its warm-up."""
 POLL_SECONDS = 120.0
-MIN_WINDOWS = 20
-"""The minimum number of conclusive time windows that a backtest needs for a reliable false alarm
-rate. With fewer, the backtest is not valid."""
-MAX_AGE_SECONDS = 30 * 24 * 3600.0
-"""The age in seconds (30 days) at which a backtest expires, because workloads change over time."""
 MAX_FALSE_ALARM_RATE = 0.02
 """The maximum fraction of a backtest's time windows that may have a false alarm. Above this rate,
-the backtest fails, and metric checks that require a passed backtest cannot pause a run."""
-
-
-def digest(gates: Sequence[MetricCheck], rules: Sequence[Rule], more: object = None) -> str:
-    """Hash the metric checks and alerting rules. A backtest is valid only for the same digest."""
-    data = msgspec.json.encode([list(gates), list(rules), more], order="sorted")
-    return hashlib.sha256(data).hexdigest()
-
-
-def backtest_blocker(
-    history: BacktestResult | None, gates: str, allowed: float, now: float
-) -> str | None:
-    """Return why the metric checks may not pause a run yet, or None if their backtest is valid.
-
-    Args:
-        gates: The digest of the current check configuration.
-        allowed: The highest acceptable false alarm rate, as a fraction.
-    """
-    hint = "run `pawl verify --backtest` to backtest them"
-    if history is None:
-        return f"the metric checks have not been backtested: {hint}."
-    if history.checks != gates:
-        return f"the metric checks have changed since the last backtest: {hint}."
-    if now - history.at > MAX_AGE_SECONDS:
-        days = (now - history.at) / 86400
-        return f"the backtest of the metric checks is {days:.0f} days old: {hint}."
-    if history.conclusive_windows < MIN_WINDOWS:
-        return (
-            f"the metric checks were conclusive in only {history.conclusive_windows} past "
-            "windows, and "
-            f"{MIN_WINDOWS} are needed for a reliable false alarm rate: {hint}."
-        )
-    if history.rate is not None and history.rate > allowed:
-        return (
-            f"the metric checks raised false alarms in {history.alarms} of "
-            f"{history.conclusive_windows} past "
-            f"windows ({history.rate:.1%}; the limit is {allowed:.1%}): relax "
-            f"{', '.join(history.by_gate)} in metrics.checks, then backtest again."
-        )
-    return None
+the backtest fails."""
 
 
 def windows(now: float, count: int, days: float) -> list[tuple[float, float]]:

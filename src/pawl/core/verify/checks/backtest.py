@@ -11,7 +11,6 @@ from pawl.core.verify.checks.collector import ComparisonScope, MetricsCollector
 async def backtest(
     measurer: MetricsCollector,
     *,
-    digest: str,
     now: float,
     count: int,
     days: float,
@@ -21,7 +20,6 @@ async def backtest(
     """Evaluate the metric checks on past time windows and count the false alarms.
 
     Args:
-        digest: Identifies the check configuration under test.
         count: The number of windows, spread over the last `days` days.
         busy: The (start, end) times of real runs. Overlapping windows are skipped, because a
             failure in them may be a real regression.
@@ -59,6 +57,4 @@ async def backtest(
         )
         windows.append(window)
         on_window(window)
-    return BacktestResult(
-        at=now, checks=digest, windows=tuple(windows), errors=tuple(dict.fromkeys(errors))
-    )
+    return BacktestResult(at=now, windows=tuple(windows), errors=tuple(dict.fromkeys(errors)))

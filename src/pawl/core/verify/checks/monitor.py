@@ -4,6 +4,7 @@ The monitor runs concurrently with the steps and never changes the cluster. It w
 to the journal, and the run stops at its next safe point, as it does for any other pause.
 
 - fail: If a check fails in two consecutive polls, the run pauses and shows the rollback path.
+  It continues only once the check passes, or after `pawl approve RUN`.
 - inconclusive: The next node and the end of a soak wait for a conclusive result. After
   `policy.metric_checks.soak_extension`, an operator must decide.
 - errors: If the metrics server is unavailable, the result is inconclusive and the query is retried
@@ -18,6 +19,7 @@ import anyio
 import anyio.to_thread
 import msgspec
 
+from pawl.core.decision.cluster_status import accept_command
 from pawl.core.model.actions import ReplaceMachine, UpgradeNode
 from pawl.core.model.durations import format_duration
 from pawl.core.model.endpoints import is_ip
@@ -95,7 +97,8 @@ class MetricCheckMonitor:
         self._policy = policy
         self._state = state
         self._active_hosts = active_hosts
-        self._previous_failures: frozenset[str] = frozenset()
+        earlier = journal.view().metric_checks
+        self._previous_failures = frozenset(earlier.failed if earlier else ())
         self._journaled_failures: frozenset[str] = frozenset()
         """The keys of the failed metric checks whose measurements are already in the journal."""
         self._unavailable_since: float | None = None
@@ -227,7 +230,10 @@ class MetricCheckMonitor:
             # No step has started since the first, unconfirmed failure.
             view = msgspec.structs.replace(run_state, regression_began=self._journal.stamp()["at"])
             rollback = advice.rollback_advice(self._plan, view, self._state())
-            self._pause(f"A metric check failed: {first.why} {rollback}")
+            self._pause(
+                f"A metric check failed: {first.why} {rollback}\nTo continue instead, fix the "
+                f"cause or accept it with `{accept_command(run_state.run)}`, then run `pawl run`."
+            )
         elif self._unavailable_since is not None and not waived:
             outage = anyio.current_time() - self._unavailable_since
             if outage >= self._max_outage_seconds:
