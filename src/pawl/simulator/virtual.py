@@ -104,6 +104,32 @@ class VirtualClock:
         await asyncio.sleep(max(0.0, seconds))
 
 
+class Notifier:
+    """Wakes the tasks that wait for a change. A copy has no waiting tasks."""
+
+    def __init__(self) -> None:
+        self._waiting: list[asyncio.Future[None]] = []
+
+    def __deepcopy__(self, memo: object) -> Notifier:
+        return Notifier()
+
+    def notify(self) -> None:
+        for waiter in self._waiting:
+            if not waiter.done():
+                waiter.set_result(None)
+
+    async def wait(self, seconds: float) -> None:
+        """Return after the next notification, or after `seconds` at the latest."""
+        loop = asyncio.get_running_loop()
+        waiter, timer = loop.create_future(), loop.call_later(seconds, self.notify)
+        self._waiting.append(waiter)
+        try:
+            await waiter
+        finally:
+            self._waiting.remove(waiter)
+            timer.cancel()
+
+
 def count_from(start: int) -> Iterator[int]:
     """Return a counter that can be copied, which `itertools.count` cannot."""
     return iter(range(start, sys.maxsize))

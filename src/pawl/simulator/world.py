@@ -46,7 +46,7 @@ from pawl.simulator.machine import (
     release_checksums,
 )
 from pawl.simulator.observe import snapshot
-from pawl.simulator.virtual import EPOCH, VirtualClock, count_from
+from pawl.simulator.virtual import EPOCH, Notifier, VirtualClock, count_from
 
 LOAD_BALANCER = "lb-1"
 CRASH_LOOP_SECONDS = (1.5, 12.0, 32.0, 72.0, 152.0)
@@ -179,6 +179,7 @@ class World:
         self._at: float | None = None
         self._heap: list[tuple[float, int, Callable[[], object]]] = []
         self._order = count_from(0)
+        self._watches = Notifier()
         self._skew_seen: object = None
         self._stalled_at: float | None = None
         self.configured: set[str] = set()
@@ -206,6 +207,13 @@ class World:
 
     def later(self, seconds: float, callback: Callable[[], object]) -> None:
         heapq.heappush(self._heap, (self.now + seconds, next(self._order), callback))
+        self._watches.notify()  # The event may be due before their timeouts.
+
+    async def wait_for_change(self, seconds: float) -> None:
+        """Wait until the cluster may have changed or an event is due, but at most `seconds`."""
+        if self._heap:
+            seconds = min(seconds, self._heap[0][0] - self.now)
+        await self._watches.wait(seconds)
 
     def clear_schedule(self) -> None:
         """Cancel all events that are scheduled in the simulation."""
@@ -251,6 +259,7 @@ class World:
 
     def settle(self) -> None:
         self.settled += 1
+        self._watches.notify()
         with self.instant():
             self.etcd.settle()
             self.pods.settle()

@@ -34,7 +34,7 @@ from pawl.simulator.tracking import LogReader
 from pawl.simulator.world import World
 
 WATCH_DELAY_SECONDS = 0.05
-"""The delay until a watch reports a change."""
+"""The longest delay until a watch reports a change."""
 RESYNC_SECONDS = 1.0
 """Seconds between rechecks of a simulated cluster that has not changed. They are needed because a
 node can become NotReady through a timeout alone."""
@@ -214,11 +214,18 @@ class SimKube(SimPort):
     async def _watch(
         self, on_change: Callable[[WatchEvent], None], delay: float, resync: float
     ) -> None:
-        watch = _Watch(self._process.world)
+        """Report the changes in batches, at multiples of `delay` seconds."""
+        world = self._process.world
+        watch = _Watch(world)
         is_disconnected = False
         settled, checked_at = -1, 0.0
         while True:
-            world = await self._process.spend(WATCH_DELAY_SECONDS if settled < 0 else delay)
+            idle_since = world.now
+            if world.settled == settled:
+                # The half interval keeps a rounding error from postponing the resync.
+                await world.wait_for_change(checked_at + resync - delay / 2 - idle_since)
+            remaining = delay - (world.now - idle_since) % delay
+            await self._process.spend(WATCH_DELAY_SECONDS if settled < 0 else remaining)
             is_resync = world.now >= checked_at + resync
             if world.settled == settled and not is_resync:
                 continue
