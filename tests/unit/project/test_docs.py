@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 from command_reference import leaves, reference
-from cyclopts import App, MissingArgumentError
+from cyclopts import App, CycloptsError, MissingArgumentError
 from shard_records import write_record
 from support_table import status_page
 
@@ -23,11 +23,9 @@ from support.paths import ROOT
 DOCS = "\n".join(p.read_text() for p in sorted((ROOT / "docs").rglob("*.md")))
 
 
-@pytest.mark.parametrize("name", [name for _, name, _, _ in COMMANDS])
-def test_every_command_is_documented(name: str) -> None:
-    assert re.search(rf"`pawl {name}\b|^pawl {name}\b", DOCS, re.MULTILINE), (
-        f"docs/ never shows `pawl {name}`"
-    )
+def test_every_command_is_documented() -> None:
+    shown = set(re.findall(r"(?m)(?:`|^)pawl ([\w-]+)", DOCS))
+    assert {name for _, name, _, _ in COMMANDS} - shown == set()
 
 
 def test_command_reference_is_up_to_date() -> None:
@@ -166,27 +164,23 @@ def _help_texts(command: App, path: str = "") -> Iterator[tuple[str, str]]:
 LEAVES = {path: c.help for _, name, _, _ in COMMANDS for path, c in leaves(app[name], name)}
 
 
-@pytest.mark.parametrize("name", LEAVES)
-def test_every_command_shows_an_example_that_fits_a_terminal(name: str) -> None:
-    lines = [line.strip() for line in LEAVES[name].splitlines()]
-    examples = [line for line in lines if f"pawl {name}" in line]
-    assert examples, f"`pawl {name} --help` shows no example"
-    assert [line for line in examples if len(line) > 78] == []
+def test_every_command_shows_an_example_that_fits_a_terminal() -> None:
+    for name, text in LEAVES.items():
+        examples = [line.strip() for line in text.splitlines() if f"pawl {name}" in line]
+        assert examples, f"`pawl {name} --help` shows no example"
+        assert [line for line in examples if len(line) > 78] == []
 
 
-DOCUMENTED_COMMANDS = _documented_commands()
-
-
-def test_enough_commands_are_shown() -> None:
-    assert len(DOCUMENTED_COMMANDS) > 150
-
-
-@pytest.mark.parametrize("line", DOCUMENTED_COMMANDS)
-def test_documented_command_lines_parse(line: str) -> None:
+def test_documented_command_lines_parse() -> None:
     """Otherwise a reader could discover a nonexistent option in the middle of an incident."""
-    app.parse_args(
-        split_verbosity(DOCUMENTED_COMMANDS[line])[0], exit_on_error=False, print_error=False
-    )
+    commands, errors = _documented_commands(), {}
+    assert len(commands) > 150
+    for line, words in commands.items():
+        try:
+            app.parse_args(split_verbosity(words)[0], exit_on_error=False, print_error=False)
+        except CycloptsError as error:
+            errors[line] = str(error)
+    assert errors == {}
 
 
 def test_inline_command_mentions_parse() -> None:

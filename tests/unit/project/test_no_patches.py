@@ -7,9 +7,6 @@ parameter with a default, and pass a function as an argument.
 import ast
 import sys
 from collections.abc import Iterator
-from pathlib import Path
-
-import pytest
 
 from support.paths import TESTS
 
@@ -29,9 +26,9 @@ def patches(source: str) -> Iterator[str]:
                 yield ast.unparse(node)
 
 
-@pytest.mark.parametrize("path", sorted(TESTS.rglob("*.py")), ids=lambda p: p.name)
-def test_no_test_patches_a_pawl_module(path: Path) -> None:
-    assert list(patches(path.read_text())) == []
+def test_no_test_patches_a_pawl_module() -> None:
+    modules = sorted(TESTS.rglob("*.py"))
+    assert [f"{path}: {patch}" for path in modules for patch in patches(path.read_text())] == []
 
 
 def test_patches_are_found() -> None:
