@@ -1,10 +1,12 @@
 """Wherever a run or its rollback stops, no playbook would install an older etcd minor version."""
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from pawl.app.planning.inventory_changes import with_inventory_changes
 from pawl.core.adapters.config.kubespray import InventoryFiles
 from pawl.core.engine.effects import Effect
 from pawl.core.model.plan import Plan, Target
@@ -32,6 +34,10 @@ class Site:
         self.cluster.config = replace(self.cluster.config, kubespray=config)
         self.files, self.seen = InventoryFiles(config), list[str]()
 
+    def plan(self, target: Target, **options: Any) -> Plan:
+        plan = build_plan(self.cluster, target, **options)
+        return with_inventory_changes(plan, self.cluster.state(), self.cluster.config).with_digest()
+
     def session(self) -> SimSession:
         session = self.cluster.session()
         session.kubespray = self.files
@@ -55,7 +61,7 @@ class Site:
 @virtual
 async def test_upgrade_and_rollback_keep_the_inventory_safe(tmp_path: Path) -> None:
     site = Site(tmp_path)
-    result = await site.complete(build_plan(site.cluster, TARGET))
+    result = await site.complete(site.plan(TARGET))
     upgraded = VERSIONS.replace("1.36.0", "1.37.0").replace("3.5.33'", '3.6.14"').replace("'", '"')
     assert site.variables.read_text().startswith(upgraded)
     assert not result.kubespray_inventory
@@ -71,7 +77,7 @@ async def test_upgrade_and_rollback_keep_the_inventory_safe(tmp_path: Path) -> N
 @virtual
 async def test_inventory_is_never_two_minor_versions_ahead(tmp_path: Path) -> None:
     site = Site(tmp_path)
-    plan = build_plan(site.cluster, Target(etcd="3.7.1"), releases={"3.6": "3.6.14"})
+    plan = site.plan(Target(etcd="3.7.1"), releases={"3.6": "3.6.14"})
     await site.complete(plan)
     assert site.seen == ["3.5.33", "3.6.14", "3.7.1"]
 
@@ -82,13 +88,34 @@ async def test_missing_inventory_stops_only_a_minor_upgrade(
     tmp_path: Path, etcd: str, outcome: str
 ) -> None:
     site = Site(tmp_path)
-    plan = build_plan(site.cluster, Target(etcd=etcd))
+    plan = site.plan(Target(etcd=etcd))
     site.hosts.unlink()
     ended = await run_plan(site.cluster, plan, session=site.session())
     assert ended.outcome == outcome, ended.why
     assert all(Minor.parse(m.version or "") == Minor(3, 5) for m in site.cluster.state().members)
     lines = report.build(plan, site.cluster.journal.events(RUN), None).kubespray_inventory or ()
     assert (f"etcd_version: {etcd}" in lines) == (outcome == "done")
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("group_vars/all.yml", VERSIONS.replace("3.5.33", "3.5.34")),
+        ("group_vars/etcd.yml", "etcd_version: 3.5.33\n"),
+        ("hosts.ini", "[etcd]\nprod-[1:3]\n"),
+        ("production.ini", "[etcd]\nprod-[1:3]\n"),
+    ],
+)
+@virtual
+async def test_inventory_that_has_changed_since_the_plan_is_not_edited(
+    tmp_path: Path, name: str, text: str
+) -> None:
+    site = Site(tmp_path)
+    plan = site.plan(Target(etcd="3.6.14"))
+    (tmp_path / name).write_text(text)
+    ended = await run_plan(site.cluster, plan, session=site.session())
+    assert "cannot update the Kubespray inventory" in ended.why
+    assert not any("3.6.14" in file.read_text() for file in tmp_path.rglob("*.yml"))
 
 
 @virtual

@@ -160,7 +160,10 @@ class SimInventory:
     def read(self, state: ClusterState) -> Kubespray:
         return self._kubespray
 
-    def write(self, variables: Variables) -> None:
+    def diffs(self, state: ClusterState, variables: Variables) -> dict[str, list[str]]:
+        return {"hosts.ini": []}
+
+    def write(self, state: ClusterState, variables: Variables) -> None:
         self._kubespray = self._kubespray.with_variables(variables)
 
 

@@ -130,6 +130,19 @@ def test_definition_that_cannot_be_edited_blocks_only_an_etcd_minor_upgrade(tmp_
     assert "  etcd_version: 3.5.33" in overview.text(made)
 
 
+def test_inventory_of_another_cluster_gets_no_change_but_the_lines_are_printed(
+    tmp_path: Path,
+) -> None:
+    settings = checkout(tmp_path)
+    write(Path(settings.inventory), "[etcd]\nprod-1\n[all:vars]\nkube_version=1.34.7\n")
+    with pytest.raises(Refused, match=r"PAWL-U020 .* another cluster.* prod-1"):
+        plan(MINORS, kubespray=settings)
+    made = plan(Goal(kubernetes="1.34"), kubespray=settings)
+    assert not announced(made)
+    assert "  kube_version: 1.34.7" in overview.text(made)
+    assert not any("Writes" in step.why for step in made.steps if "inventory" in step.id)
+
+
 def test_unchanged_etcd_is_pinned_because_kubespray_derives_its_version(tmp_path: Path) -> None:
     made = plan(Goal(kubernetes="1.34"), kubespray=checkout(tmp_path))
     assert yaml.safe_load(lines(made))["etcd_version"] == "3.5.33"

@@ -1,6 +1,9 @@
 """Try a plan's changes to the Kubespray inventory in memory, and add their diffs to the plan."""
 
 import os
+from collections.abc import Mapping
+
+from msgspec.structs import replace
 
 from pawl.core.adapters.config.kubespray import InventoryFiles
 from pawl.core.model.actions import UpdateInventory
@@ -24,9 +27,11 @@ def with_inventory_changes(plan: Plan, state: ClusterState, config: Config) -> P
         return plan
     files = InventoryFiles(config.kubespray)
     try:
-        kubespray, editor = files.read(state), files.editor()
-    except ConfigError as error:  # An upgrade has already read the files.
-        return with_manual_update(plan, f"cannot be read: {error}.")
+        kubespray, editor = files.read(state), files.editor(state)
+    except ConfigError as error:
+        cause = f"cannot be updated: {error.where} {'; '.join(error.problems).removesuffix('.')}."
+        remedy = "Correct the inventory, or kubespray.inventory in pawl.yaml"
+        return _left_to_operator(plan, updates, cause, remedy)
     for step, update in updates.items():
         wanted = variables(update, kubespray, state)
         plan = plan.announcing(
@@ -34,12 +39,28 @@ def with_inventory_changes(plan: Plan, state: ClusterState, config: Config) -> P
             for file, diff in editor.set(wanted).items()
         )
         kubespray = kubespray.with_variables(wanted)
-        for name, file in editor.not_editable.items():
-            cause = f"cannot be updated, because pawl cannot set {name} in {file}."
-            if update.is_required:
-                remedy = f"Define {name} there as a plain YAML value, then plan again."
-                raise Refused(
-                    [f"{Code.KUBESPRAY_REVERTS} The Kubespray inventory {cause} {remedy}"]
-                )
-            plan = with_manual_update(plan, cause)
+        for name, place in editor.not_editable.items():
+            cause = f"cannot be updated: pawl cannot set {name} in {place}."
+            remedy = f"Define {name} only as a plain YAML value in this cluster's own files"
+            plan = _left_to_operator(plan, {step: update}, cause, remedy)
     return plan
+
+
+def _left_to_operator(
+    plan: Plan, updates: Mapping[str, UpdateInventory], cause: str, remedy: str
+) -> Plan:
+    """Return a plan that prints the lines which these steps cannot write, or raise `Refused`."""
+    if any(update.is_required for update in updates.values()):
+        raise Refused(
+            [
+                f"{Code.KUBESPRAY_REVERTS} The Kubespray inventory {cause} {remedy}, then plan "
+                "again. To update the inventory yourself, remove kubespray.inventory."
+            ]
+        )
+    steps = tuple(
+        replace(step, why="Checks whether the Kubespray inventory has the new versions.")
+        if step.id in updates and not plan.changes_of(step.id)
+        else step
+        for step in plan.steps
+    )
+    return with_manual_update(replace(plan, steps=steps), cause)

@@ -12,7 +12,12 @@ class KubesprayInventory(Protocol):
         Raises `ConfigError`."""
         ...
 
-    def write(self, variables: Variables) -> None:
-        """Set these variables for all hosts, except where a definition cannot be edited. Raises
-        `ConfigError`."""
+    def diffs(self, state: ClusterState, variables: Variables) -> dict[str, list[str]]:
+        """Return what `write` would change, by path within the inventory's directory. Raises
+        `ConfigError`, also if the inventory may describe another cluster."""
+        ...
+
+    def write(self, state: ClusterState, variables: Variables) -> None:
+        """Set these variables for all hosts, except where a definition cannot be edited or another
+        cluster may read it. Raises `ConfigError` like `diffs`."""
         ...

@@ -1,12 +1,14 @@
 """Record the new versions in kubeadm-config, the package sources and the Kubespray inventory."""
 
+from collections.abc import Mapping, Sequence
+
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Context
 from pawl.core.formats import package_sources
 from pawl.core.model.actions import SetEtcdTag, UpdateInventory, UpdatePackageSources
 from pawl.core.model.errors import ConfigError, StepFailed, Unreachable
 from pawl.core.model.facts.cluster import Host
-from pawl.core.model.facts.kubespray import INVENTORY_UPDATED
+from pawl.core.model.facts.kubespray import INVENTORY_UPDATED, yaml_lines
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.version import minor_of
 from pawl.core.planning.kubespray import variables
@@ -56,7 +58,8 @@ async def update_inventory(action: UpdateInventory, ctx: Context) -> str:
     if problem and action.is_required:
         raise StepFailed(
             f"cannot update the Kubespray inventory: {problem}. After the next step, a playbook "
-            "with the old etcd version would stop every member. Fix that, then run `pawl run`."
+            "with the old etcd version would stop every member. Update the inventory, then run "
+            "`pawl run`."
         )
     if problem:
         return f"cannot update the Kubespray inventory: {problem}. The report has the lines to add."
@@ -72,11 +75,29 @@ async def _write_inventory(action: UpdateInventory, ctx: Context) -> str | None:
     try:
         current = inventory.read(ctx.state)
         wanted = variables(action, current, ctx.state)
-        if names := current.outdated(wanted):
+        if not (names := current.outdated(wanted)):
+            return None
+        lines = "; ".join(yaml_lines({name: wanted[name] for name in names}))
+        diffs = inventory.diffs(ctx.state, wanted)
+        if file := _unannounced_file(diffs, ctx.plan.changes_of(ctx.step.id)):
+            return f"{file} needs a change that the plan does not announce ({lines})"
+        if diffs:
             async with ctx.effect("update-inventory", ", ".join(names), on_host=False):
-                inventory.write(wanted)
+                inventory.write(ctx.state, wanted)
         if names := inventory.read(ctx.state).outdated(wanted):
             return f"pawl cannot edit the definition of {', '.join(names)}"
     except ConfigError as error:
-        return " ".join(str(error).split()).removesuffix(".")
+        return f"{error.where} {'; '.join(error.problems)}".removesuffix(".")
+    return None
+
+
+def _unannounced_file(
+    diffs: Mapping[str, Sequence[str]], announced: Mapping[str, Sequence[str]]
+) -> str | None:
+    """Return a file whose diff is not in the plan, as after an edit of the old value."""
+    for file, diff in diffs.items():
+        # The machine that made the plan can have its copy of the inventory in another directory.
+        approved = (lines for path, lines in announced.items() if path.endswith(f"/{file}"))
+        if set(diff).difference(*approved):
+            return file
     return None

@@ -9,6 +9,7 @@ import re
 import tomllib
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -90,6 +91,16 @@ def sources(path: Path) -> Iterator[Path]:
             continue
         if entry.is_dir() or (entry.is_file() and not _is_unrelated(entry)):
             yield from sources(entry)
+
+
+def neighbors(path: Path, parents: Mapping[str, str]) -> dict[Path, tuple[InventoryHost, ...]]:
+    """Return the hosts of the other static inventories that use an inventory's `group_vars`."""
+    found = {}
+    for file in () if path.is_dir() else sorted(path.parent.glob("*")):
+        if file != path and file.is_file() and not _IGNORED.fullmatch(file.name):
+            with suppress(ConfigError):  # Most files are playbooks, scripts or keys.
+                found[file] = read(file, parents)
+    return found
 
 
 def _is_unrelated(file: Path) -> bool:

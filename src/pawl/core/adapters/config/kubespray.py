@@ -2,15 +2,18 @@
 
 import os
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from pawl.core.adapters import yaml_file
 from pawl.core.adapters.config import ansible
 from pawl.core.adapters.config.inventory_editor import InventoryEditor
 from pawl.core.model.errors import ConfigError
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.facts.kubespray import Kubespray, Variables
+from pawl.core.model.facts.kubespray import GROUPS, Kubespray, Variables
+from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.config import KubesprayConfig
 from pawl.core.model.version import Version
 
@@ -33,6 +36,8 @@ _PARENT_GROUPS = {
     "kube_node": "k8s_cluster",
 }
 """The group memberships that Kubespray adds at run time (roles/dynamic_groups)."""
+_SERVER_GROUPS = frozenset(("etcd", "kube_control_plane"))
+_ADDRESSES = ("ip", "ip6", "access_ip", "access_ip6", "ansible_host", "ansible_ssh_host")
 _RELEASE = re.compile(r"v?[1-9][0-9]{0,3}(\.(0|[1-9][0-9]{0,3})){2}")
 
 
@@ -74,17 +79,65 @@ class InventoryFiles:
         self._config = config
 
     def read(self, state: ClusterState) -> Kubespray:
-        return read(self._config, {host.architecture for host in state.hosts} - {""})
+        found = read(self._config, {host.architecture for host in state.hosts} - {""})
+        if found.hosts and _foreign_reason(self._hosts(), state):
+            return replace(found, hosts=())  # Its values say nothing about this cluster.
+        return found
 
-    def editor(self) -> InventoryEditor:
-        """Return an editor, which changes no file until it is saved. Raises `ConfigError`."""
-        path = Path(self._config.inventory)
-        return InventoryEditor(path, ansible.read(path, _PARENT_GROUPS))
+    def editor(self, state: ClusterState) -> InventoryEditor:
+        """Return an editor, which changes no file until it is saved.
 
-    def write(self, variables: Variables) -> None:
-        editor = self.editor()
+        Raises:
+            ConfigError: The inventory cannot be read, or may describe another cluster.
+        """
+        path, hosts = Path(self._config.inventory), self._hosts()
+        if reason := _foreign_reason(hosts, state):
+            raise ConfigError(str(path), [reason])
+        neighbors = ansible.neighbors(path, _PARENT_GROUPS)
+        others = {file: found for file, found in neighbors.items() if _strangers(found, state)}
+        return InventoryEditor(path, [h for h in hosts if h.groups.intersection(GROUPS)], others)
+
+    def diffs(self, state: ClusterState, variables: Variables) -> dict[str, list[str]]:
+        editor = self.editor(state)
+        diffs = editor.set(variables)
+        return {str(file.relative_to(editor.directory)): diff for file, diff in diffs.items()}
+
+    def write(self, state: ClusterState, variables: Variables) -> None:
+        editor = self.editor(state)
         editor.set(variables)
         editor.save()
+
+    def _hosts(self) -> tuple[ansible.InventoryHost, ...]:
+        return ansible.read(Path(self._config.inventory), _PARENT_GROUPS)
+
+
+def _foreign_reason(hosts: Sequence[ansible.InventoryHost], state: ClusterState) -> str | None:
+    """Return why an inventory may describe another cluster, or several, or None."""
+    if strangers := _strangers(hosts, state):
+        return (
+            f"may describe another cluster, because this one has no host at the `ip` or "
+            f"`ansible_host` of {abbreviate(strangers)}"
+        )
+    if not any(host.groups & _SERVER_GROUPS for host in hosts):
+        return "has no host in the groups `kube_control_plane` and `etcd`"
+    return None
+
+
+def _strangers(hosts: Sequence[ansible.InventoryHost], state: ClusterState) -> list[str]:
+    """Return the control plane and etcd hosts of an inventory that are not in the cluster.
+
+    Workers do not count: an inventory can list one that has left, or that has yet to join.
+    """
+    known = {name for host in state.hosts for name in (host.address, host.name, host.hostname)}
+    known |= {node.name for node in state.nodes}
+    strangers = []
+    for host in (host for host in hosts if host.groups & _SERVER_GROUPS):
+        # Clusters often have the same names, such as node1, so an address takes precedence.
+        values = (host.variables.get(name, "") for name in _ADDRESSES)
+        addresses = {value for value in values if value and "{" not in value}
+        if known.isdisjoint(addresses or {host.name}):
+            strangers.append(host.name)
+    return strangers
 
 
 def _checksum_file(directory: Path) -> Path | None:
