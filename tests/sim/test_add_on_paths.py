@@ -371,6 +371,7 @@ EDIT = RevertedEdit(subject="Deployment/agent", diff=("- spec.replicas: 5",), is
 async def test_manual_edit_that_helm_would_revert_stops_the_plan_and_the_step() -> None:
     cluster = new_cluster()
     cilium = add_release(cluster, "cilium")
+    cilium.chart_diffs = {"41.17.9": {EDIT.subject: EDIT.diff}}  # The edit looks like this change.
     upgrade = await plan(cluster.session(), ADD_ONS_ONLY)
     cilium.edits = (EDIT,)
     with pytest.raises(Refused, match=r"A018 .* overwrite Deployment/agent \(spec.replicas\)"):

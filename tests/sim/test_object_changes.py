@@ -10,14 +10,14 @@ from support.sim.settings import NEW
 SUBJECT = "kube-system/ConfigMap/coredns"
 
 
-def prepare(drill: Drill, *, ttl: int = 60, conflicts: tuple[str, ...] = ()) -> None:
+def prepare(drill: Drill, *, replicas: int = 60, conflicts: tuple[str, ...] = ()) -> None:
     drill.world.object_updates = (
         ObjectUpdate(
             step=f"add-ons/{NEW}/kubeadm",
             part="coredns",
             version=NEW,
-            before={SUBJECT: {"data": {"ttl": 30}}},
-            after={SUBJECT: {"data": {"ttl": ttl}}},
+            before={SUBJECT: {"spec": {"replicas": 30}}},
+            after={SUBJECT: {"spec": {"replicas": replicas}}},
             conflicts={SUBJECT: conflicts} if conflicts else {},
         ),
     )
@@ -40,9 +40,9 @@ async def test_plan_counts_the_objects_and_details_show_their_diffs() -> None:
     drill = small_drill()
     assert await drill.pawl(f"plan --to {NEW}") == 0
     assert re.search(r"Changes +2 objects", drill.out)  # The other one is kubeadm-config.
-    assert "data.ttl" not in drill.out
+    assert "spec.replicas" not in drill.out
     assert await drill.pawl(f"plan --to {NEW} --details") == 0
-    assert f"  {SUBJECT}\n    - data.ttl: 30\n    + data.ttl: 60\n" in drill.out
+    assert f"  {SUBJECT}\n    - spec.replicas: 30\n    + spec.replicas: 60\n" in drill.out
 
 
 @virtual
@@ -56,7 +56,7 @@ async def test_conflict_blocks_the_plan_until_it_is_waived() -> None:
     command = re.findall(r"pawl (check waive .*) TEXT", message)[0]
     assert await drill.pawl(f"{command} tested") == 0
     assert await drill.pawl(f"plan --to {NEW} --details") == 0
-    assert "+ data.ttl: 60" in drill.out
+    assert "+ spec.replicas: 60" in drill.out
     await drill.upgrade()
 
 
@@ -64,9 +64,9 @@ async def test_conflict_blocks_the_plan_until_it_is_waived() -> None:
 async def test_staging_stops_before_the_first_change_if_the_result_differs() -> None:
     drill = small_drill()
     await approve(drill)
-    prepare(drill, ttl=90)
+    prepare(drill, replicas=90)
     assert await drill.pawl("run") != 0
-    assert "+ data.ttl: 90" in " ".join(drill.out.split())
+    assert "+ spec.replicas: 90" in " ".join(drill.out.split())
     assert {change.verb for change in drill.world.changes} <= {"stage"}
     assert await drill.pawl("runs abort") == 0
     await approve(drill)

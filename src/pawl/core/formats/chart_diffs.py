@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from pawl.core.formats import crds
-from pawl.core.formats.diffs import Json, comparable, object_diff
+from pawl.core.formats.diffs import Json, comparable, hides_value, object_diff
 
 Diff = tuple[str, ...]
 CREATED, DELETED = "+ the whole object", "- the whole object"
@@ -29,7 +29,7 @@ def describe(old: Json | None, new: Json | None) -> Diff:
     """Return the diff of an object, without the descriptions in a CRD. None is a missing object."""
     if new is None:
         return (DELETED,) if old else ()
-    if old and comparable(old) == comparable(new):  # Redacting a large object takes time.
+    if old and comparable(old) == comparable(new):  # Copying a large object takes time.
         return ()
     if new["kind"] == crds.KIND:
         old, new = _without_descriptions(old), _without_descriptions(new)
@@ -61,7 +61,7 @@ def _without_descriptions(node: Any) -> Any:
 
 
 def shorten(line: str) -> str:
-    """Cut the value in a line of a diff. Secrets must have been removed before."""
+    """Cut the value in a line of a diff."""
     field, separator, value = line.partition(": ")
     return field + separator + value[:MAX_VALUE_LENGTH] + "..." * (len(value) > MAX_VALUE_LENGTH)
 
@@ -89,6 +89,16 @@ def unannounced(actual: Sequence[str], announced: Sequence[str]) -> Diff:
         line
         for field, line in _lines_with_fields(actual)
         if field not in parents and known.isdisjoint(_with_parents(field))
+    )
+
+
+def exceeding(diff: Sequence[str], announced: Sequence[str]) -> Diff:
+    """Return the lines of a diff that another lacks. For a hidden value, only its field counts."""
+    known = fields_of(announced)
+    return tuple(
+        line
+        for field, line in _lines_with_fields(diff)
+        if line not in announced and not (hides_value(line) and field in known)
     )
 
 

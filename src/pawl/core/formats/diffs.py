@@ -1,15 +1,16 @@
-"""Compare whole Kubernetes objects and text files, and describe the differences without secrets.
+"""Compare whole Kubernetes objects, and describe the differences without secrets.
 
-Every field counts, except for those that `comparable` removes.
+Every field counts, except for those that `comparable` removes. Any value can be a secret, so a diff
+names each field that changes, and shows a value only for the `HARMLESS` fields.
 """
 
 import difflib
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
-from pawl.core.model.redaction import REDACTED, redact, redact_document
+from pawl.core.model.redaction import REDACTED
 
 Json = dict[str, Any]
 
@@ -19,25 +20,32 @@ _DERIVED_ANNOTATIONS = (
     "deprecated.daemonset.template.generation",
     "kubeadm.kubernetes.io/component-config.hash",
 )
-_HIDDEN_CHANGE = ("~ a secret or a line ending",)
 _ITEM_KEYS = ("mountPath", "name")
 """The fields that identify an item of a list. One volume can be mounted at several paths."""
-_WORDS = "(?i:pass|secret|token|key|credential|auth)"
-MAY_BE_SECRET = re.compile(_WORDS)
-"""Matches the name of a setting that may be a secret. It is broader than `redact`, because a diff
-prints the operator's own configuration, and the name of a field is enough to review it."""
-MIN_SECRET_LENGTH = 6
-"""Shorter values are switches or syntax, such as "false" or "---"."""
-_LOGIN = re.compile(r"(?<![\w.%/-])([\w.%-]{1,100}+:)[^\s/@]{1,200}+(?=@(?!sha\d+:))")
-"""Matches USER:PASSWORD@HOST without a scheme, whatever the name of the setting is."""
-_BLOCK = rf"(?:[|>][-+]?|{re.escape(REDACTED)})"
-"""The start of a YAML block, which `redact` may have mistaken for the value."""
-_SECRETS_IN_TEXT = (
-    # The first group of each pattern is kept: a YAML block, a name/value pair, and a single line.
-    re.compile(rf"(?m)^((?P<indent> *+)(?>.*?{_WORDS}).*: *){_BLOCK}(?:\n+(?P=indent) +.*)+"),
-    re.compile(rf"(\bname: (?>\S*?{_WORDS}).*+\n *value: ).+"),
-    re.compile(rf"""({_WORDS}[\w.-]{{0,40}}+["']?[ \t:=>]++).{{{MIN_SECRET_LENGTH},}}"""),
+_VERSIONS = (
+    *("apiVersion", "image", "imageRepository", "imageTag", "kubernetesVersion"),
+    *("app.kubernetes.io/version", "helm.sh/chart"),
 )
+HARMLESS = frozenset(
+    (
+        *_VERSIONS,
+        *("kind", "name", "namespace"),
+        *("replicas", "minReadySeconds", "maxSurge", "maxUnavailable", "cpu", "memory"),
+        *("port", "containerPort", "containerRuntimeEndpoint"),
+        *("apiGroups", "resources", "verbs"),
+    )
+)
+"""The fields whose values a diff shows. It also shows every Boolean."""
+_HARMLESS_FLAGS = (
+    *("--emulated-version", "--min-compatibility-version", "--feature-gates", "--runtime-config"),
+    *("--shutdown-delay-duration", "--shutdown-watch-termination-grace-period"),
+    *("--container-runtime-endpoint", "--pod-infra-container-image"),
+)
+_FREE_FORM = ("annotations", "binaryData", "data", "stringData")
+"""The mappings in which the author chooses the names, so that a name proves nothing."""
+_ARGUMENTS = ("args", "command")
+_FLAG_NAME = re.compile(r"--[a-z][a-z0-9.-]*")
+_VERSION_LINE = re.compile(rf" *({'|'.join(map(re.escape, _VERSIONS))}): [\w./:@+-]+")
 
 
 def comparable(found: Json) -> Json:
@@ -62,45 +70,66 @@ def item_key(*lists: list[Any]) -> str | None:
 def object_diff(old: Json | None, new: Json | None) -> tuple[str, ...]:
     """Return the lines that describe how an object changes. They are empty only if it does not.
 
-    A line is "- FIELD: VALUE", "+ FIELD: VALUE", or "~ FIELD" followed by the changed lines of a
-    text. None is an object that does not exist.
+    A line is "- FIELD: VALUE", "+ FIELD: VALUE", or "~ FIELD" followed by the places at which a
+    text changes. None is an object that does not exist.
     """
     before, after = (comparable(found) if found else {} for found in (old, new))
     if "Secret" in (before.get("kind"), after.get("kind")):
         return (f"~ {REDACTED}",) if before != after else ()
-    shown = (_without_sensitive_values(redact_document(side)) for side in (before, after))
-    return tuple(_lines("", before, after, *shown))
+    return tuple(_lines("", before, after, _shown(before), _shown(after)))
 
 
-def _without_sensitive_values(node: Any, name: str = "", *, is_data: bool = False) -> Any:
-    """Hide the variables, ConfigMap entries and settings in texts that `MAY_BE_SECRET`."""
-    if isinstance(node, list):
-        return [_without_sensitive_values(item) for item in node]
+def flag_diff(old: Sequence[str], new: Sequence[str]) -> tuple[str, ...]:
+    """Return the removed ("- ") and added ("+ ") flags of a command line."""
+    removed = (f"- {_shown_argument(flag)}" for flag in old if flag not in new)
+    added = (f"+ {_shown_argument(flag)}" for flag in new if flag not in old)
+    return (*removed, *added)
+
+
+def hides_value(line: str) -> bool:
+    """Return whether a line of a diff omits a value."""
+    return REDACTED in line or line.startswith(("    - line", "    + line"))
+
+
+def _shown(node: Any, field: str = "", *, is_free_form: bool = False) -> Any:
+    """Return a copy with the same shape, in which only the harmless values remain."""
     if isinstance(node, dict):
-        # Elsewhere, such a word is part of Kubernetes' own fields, as in `secretName`.
-        names = {key: key for key in node} if is_data else {"value": node.get("name")}
-        return {
-            key: _without_sensitive_values(child, str(names.get(key)), is_data=key == "data")
-            for key, child in node.items()
-        }
-    if isinstance(node, str) and len(node) >= MIN_SECRET_LENGTH:
-        if MAY_BE_SECRET.search(name):
-            return REDACTED
-        node = _LOGIN.sub(rf"\1{REDACTED}", node)
-        for pattern in _SECRETS_IN_TEXT if "\n" in node else ():
-            node = pattern.sub(rf"\1{REDACTED}", node)
-    return node
+        is_free_form |= field in _FREE_FORM
+        return {key: _shown(child, key, is_free_form=is_free_form) for key, child in node.items()}
+    if isinstance(node, list):
+        return [_shown(item, field, is_free_form=is_free_form) for item in node]
+    if node is None or isinstance(node, bool):
+        return node
+    # A text of several lines is a file, whatever its field is called.
+    if is_free_form or "\n" in str(node):
+        return REDACTED
+    if field in _ARGUMENTS:
+        return _shown_argument(str(node))
+    return node if field in HARMLESS else REDACTED
 
 
-def text_diff(old: str, new: str) -> tuple[str, ...]:
-    """Return the removed ("- ") and added ("+ ") lines of a text. They are empty only if the texts
-    are equal."""
-    if old == new:
-        return ()
-    # A secret can span lines, so the texts are redacted before they are split.
-    lines = difflib.unified_diff(redact(old).splitlines(), redact(new).splitlines(), n=0)
-    changed = [f"{line[0]} {line[1:]}" for line in list(lines)[2:] if not line.startswith("@@")]
-    return tuple(changed) or _HIDDEN_CHANGE
+def _shown_argument(argument: str) -> str:
+    name, separator, _ = argument.partition("=")
+    if name in _HARMLESS_FLAGS and " " not in argument:
+        return argument
+    if not _FLAG_NAME.fullmatch(name):
+        return REDACTED
+    return f"{name}={REDACTED}" if separator else name
+
+
+def _text_lines(old: str, new: str) -> Iterator[str]:
+    """Yield the numbers of the removed and added lines, or the lines that only set a version."""
+    before, after = old.splitlines(), new.splitlines()
+    for change, *ends in difflib.SequenceMatcher(None, before, after).get_opcodes():
+        if change == "equal":
+            continue
+        for sign, lines, start, end in (("-", before, *ends[:2]), ("+", after, *ends[2:])):
+            changed = lines[start:end]
+            versions = [line for line in changed if _VERSION_LINE.fullmatch(line)]
+            yield from (f"{sign} {line}" for line in versions)
+            if len(versions) < len(changed):
+                place = f"line {end}" if len(changed) == 1 else f"lines {start + 1} to {end}"
+                yield f"{sign} {place}"
 
 
 def _lines(path: str, old: Any, new: Any, old_shown: Any, new_shown: Any) -> Iterator[str]:
@@ -114,9 +143,9 @@ def _lines(path: str, old: Any, new: Any, old_shown: Any, new_shown: Any) -> Ite
     elif isinstance(old, list) and isinstance(new, list):
         lines = list(_list_lines(path, old, new, old_shown, new_shown))
         yield from lines or [f"~ {path}: the order changes"]
-    elif isinstance(old, str) and isinstance(new, str) and "\n" in old_shown + new_shown:
+    elif isinstance(old, str) and isinstance(new, str) and "\n" in old + new:
         yield f"~ {path}"
-        yield from (f"    {line}" for line in text_diff(old_shown, new_shown) or _HIDDEN_CHANGE)
+        yield from (f"    {line}" for line in _text_lines(old, new))
     else:
         for sign, value in (("-", old_shown), ("+", new_shown)):
             if value is not None:

@@ -7,6 +7,7 @@ pawl instead applies the difference between the output of the old and the new ku
 from collections.abc import Iterator, Mapping, Sequence
 from copy import deepcopy
 
+from pawl.core.formats import chart_diffs
 from pawl.core.formats.diffs import Json, object_diff
 from pawl.core.formats.merge import merge
 from pawl.core.model.changes import AnnouncedChange, ObjectUpdate, UnannouncedChange
@@ -151,8 +152,8 @@ def unannounced(
 ) -> Iterator[UnannouncedChange]:
     """Yield the parts of an update that are not in the `planned` diffs of its step."""
     for change in announced(update):
-        if lines := [line for line in change.diff if line not in planned.get(change.subject, ())]:
-            yield UnannouncedChange(subject=change.subject, diff=tuple(lines))
+        if lines := chart_diffs.exceeding(change.diff, planned.get(change.subject, ())):
+            yield UnannouncedChange(subject=change.subject, diff=lines)
 
 
 def conflict_findings(update: ObjectUpdate) -> Iterator[Finding]:

@@ -1,6 +1,6 @@
 """The changes to objects and host files that a plan announces, and those that it did not.
 
-`formats.diffs` creates every `diff`, and removes the secrets from it.
+A `diff` shows only the values that pawl has chosen, or that `formats.diffs` lists as harmless.
 """
 
 from typing import Any, Literal

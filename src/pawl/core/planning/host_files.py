@@ -6,6 +6,7 @@ that are listed here. guard.sh and `adapters.kubeadm.kubelet_files` revert any o
 
 from collections.abc import Iterator
 
+from pawl.core.formats.diffs import flag_diff
 from pawl.core.model.actions import MigrateKubeletConfig, SyncKubeadmConfig, UpgradeNode
 from pawl.core.model.actions.action import Action
 from pawl.core.model.changes import AnnouncedChange
@@ -13,7 +14,6 @@ from pawl.core.model.facts import edits, flags, kubeadm_flags
 from pawl.core.model.facts.cluster import ClusterState, Installed
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.plan import Plan
-from pawl.core.model.redaction import redact_arguments
 from pawl.core.model.settings.layout import KUBELET_CONFIG, STATIC_PODS, LayoutConfig
 from pawl.core.model.version import Minor, minor_of
 from pawl.core.model.version_table import (
@@ -63,13 +63,7 @@ def _component_diff(old: Installed, new: Installed) -> tuple[str, ...]:
         lines += [f"+ image version: {new.selected_version}"]
     if new.grace != old.grace:
         lines += [f"+ terminationGracePeriodSeconds: {new.grace}"]
-    return (*lines, *_flag_diff(old.flags, new.flags))
-
-
-def _flag_diff(old: tuple[str, ...], new: tuple[str, ...]) -> tuple[str, ...]:
-    removed = redact_arguments(flag for flag in old if flag not in new)
-    added = redact_arguments(flag for flag in new if flag not in old)
-    return (*(f"- {flag}" for flag in removed), *(f"+ {flag}" for flag in added))
+    return (*lines, *flag_diff(old.flags, new.flags))
 
 
 class _Kubelets:
@@ -113,7 +107,7 @@ class _Kubelets:
             for path in (KUBELET_CONFIG, kubeadm_flags.INSTANCE_CONFIG):
                 yield f"{name}:{path}", (f"+ {kubeadm_flags.SOCKET_FIELD}: {socket}",)
         self._flags[name] = after
-        yield f"{name}:{kubeadm_flags.FILE}", _flag_diff(before, after)
+        yield f"{name}:{kubeadm_flags.FILE}", flag_diff(before, after)
 
         if minor >= KUBEADM_LOCAL_KUBELET_SINCE and (server := self._remote_servers.pop(name, "")):
             line = f"~ server: the host's own API server, if {server} is the controlPlaneEndpoint"

@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from pawl.core.formats import package_sources
-from pawl.core.formats.diffs import text_diff
 from pawl.core.model.actions import RenewCertificates, SetEtcdTag, UpdatePackageSources
 from pawl.core.model.changes import AnnouncedChange
 from pawl.core.model.dates import iso_date
@@ -67,7 +66,7 @@ def with_announcements(plan: Plan, draft: Draft, before: ClusterState) -> Plan:
             changes += _renewals(step, before)
         elif isinstance(step.action, UpdatePackageSources):
             for subject, old in _outdated_sources(draft, before):
-                diff = text_diff(f"repository for {old}", f"repository for {step.action.minor}")
+                diff = (f"- repository for {old}", f"+ repository for {step.action.minor}")
                 changes.append(
                     AnnouncedChange(step=step.id, kind="file", subject=subject, diff=diff)
                 )
@@ -97,8 +96,9 @@ def _outdated_sources(draft: Draft, before: ClusterState) -> Iterator[tuple[str,
 
 
 def _tag_change(step: Step, action: SetEtcdTag, before: ClusterState) -> AnnouncedChange:
-    tags = (before.kubeadm.etcd_tag if before.kubeadm else "", action.image_tag)
-    diff = text_diff(*(f"etcd.local.imageTag: {tag}" if tag else "" for tag in tags))
+    old, new = before.kubeadm.etcd_tag if before.kubeadm else "", action.image_tag
+    tags = (("-", old), ("+", new)) if old != new else ()
+    diff = tuple(f"{sign} etcd.local.imageTag: {tag}" for sign, tag in tags if tag)
     subject = "kube-system/ConfigMap/kubeadm-config"
     return AnnouncedChange(step=step.id, kind="object", subject=subject, diff=diff)
 

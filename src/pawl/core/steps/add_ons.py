@@ -6,7 +6,7 @@ from functools import partial
 from pawl.core.engine import gate
 from pawl.core.engine.context import POLL_SECONDS, Context, poll_pause
 from pawl.core.engine.run_journal import read_run_state
-from pawl.core.formats.chart_diffs import Diff, fields_of, unannounced
+from pawl.core.formats.chart_diffs import Diff, exceeding, fields_of, unannounced
 from pawl.core.model.actions import ApplyCrds, InstallAddOn, SetAddOnImages, UpgradeAddOns
 from pawl.core.model.changes import UnannouncedChange
 from pawl.core.model.commands import suggestion
@@ -22,6 +22,7 @@ from pawl.core.model.facts.add_ons import (
     release_of,
 )
 from pawl.core.model.facts.workloads import AddOn
+from pawl.core.model.findings import Code
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.redaction import seal_command
 from pawl.core.model.settings.add_ons import HELM_RELEASE, AddOnConfig
@@ -206,10 +207,17 @@ async def _require_announced_edits(settings: AddOnConfig, chart: str, ctx: Conte
     the plan."""
     edits = await ctx.ports.add_ons.reverted_edits(settings, chart)
     announced = ctx.plan.changes_of(ctx.step.id)
+    # A diff hides most values, so a new edit can look like a change that the chart makes anyway.
+    has_planned_edits = any(
+        (f.code, f.subject) == (Code.HELM_REVERTS_EDIT, f"add-on {settings.workload}")
+        and (f.waived or ctx.plan.is_rollback)
+        for f in ctx.plan.findings
+    )
     for edit in edits if announced else ():
         # Only the values that are lost count, because a chart can generate the new ones.
-        lost = {line for line in edit.diff if not line.lstrip().startswith("+")}
-        if edit.is_manual and not lost.issubset(announced.get(edit.subject, ())):
+        lost = [line for line in edit.diff if not line.lstrip().startswith("+")]
+        planned = announced.get(edit.subject, ()) if has_planned_edits else ()
+        if edit.is_manual and exceeding(lost, planned):
             raise StepFailed(
                 f"Helm would overwrite {abbreviate(fields_of(edit.diff))} of {edit.subject}, which "
                 "was edited after the plan was made. Add the edit to the release's values with "

@@ -51,7 +51,7 @@ def test_helms_reason_omits_secret_values() -> None:
     values = {
         "auth": {"user": 'hun"ter'},
         "env": [{"name": "PASS", "value": "abc"}],
-        "mode": "fast",
+        "kind": "fast",
     }
     output = 'WARNING: x\nError: mode fast\nrejects hun\\"ter and abc\n\nUse --debug flag to render'
     assert error_reason(output, values) == "mode fast rejects [redacted] and [redacted]"

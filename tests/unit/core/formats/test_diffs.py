@@ -1,12 +1,15 @@
-"""Diffs of whole objects and text files."""
+"""Diffs name every field that changes, and show only harmless values."""
 
-import textwrap
+import itertools
+import json
+from collections.abc import Callable
 from typing import Any
 
 import pytest
 
 from pawl.core.adapters.charts.helm_cli import without_secrets
-from pawl.core.formats.diffs import object_diff, text_diff
+from pawl.core.formats.chart_diffs import exceeding
+from pawl.core.formats.diffs import flag_diff, object_diff
 
 
 def pod(**container: Any) -> dict[str, Any]:
@@ -31,71 +34,62 @@ def test_diff_reports_a_changed_order() -> None:
     )
 
 
-def test_diff_shows_only_the_changed_lines_of_a_text_field() -> None:
-    old, new = ({"data": {"Corefile": f"errors\ncache {ttl}\n"}} for ttl in (30, 60))
-    assert object_diff(old, new) == ("~ data.Corefile", "    - cache 30", "    + cache 60")
+def test_text_field_shows_its_versions_and_the_places_of_other_changes() -> None:
+    text = "errors\nkubernetesVersion: v1.{0}.0\nready\ncache {0}\n"
+    old, new = ({"data": {"file": text.format(number)}} for number in (33, 34))
+    assert object_diff(old, new) == (
+        "~ data.file",
+        "    - kubernetesVersion: v1.33.0",
+        "    + kubernetesVersion: v1.34.0",
+        "    - line 4",
+        "    + line 4",
+    )
 
 
-def test_changed_secret_is_reported_without_its_value() -> None:
-    diffs = [
-        object_diff(*(pod(env=[{"name": "API_TOKEN", "value": v}]) for v in ("s3cr3t", "s3cr4t"))),
-        object_diff(pod(args=[]), pod(args=["--password", "s3cr3t"])),
-        object_diff(None, {"kind": "Secret", "data": {"a": "s3cr3t"}}),
-        text_diff("token: s3cr3t\n", "token: s3cr4t\n"),
-    ]
-    assert all(diffs)
-    assert "s3cr" not in str(diffs)
+PLACES: dict[str, Callable[[Any], dict[str, Any]]] = {
+    "DATABASE": lambda value: pod(env=[{"name": "DATABASE", "value": value}]),
+    "args": lambda value: pod(args=["--db", value]),
+    "--db=": lambda value: pod(args=[f"--db={value}"]),
+    "command": lambda value: pod(command=["sh", "-c", f"--feature-gates=A=true {value}"]),
+    "httpHeaders": lambda value: pod(probe={"httpHeaders": [{"name": "X", "value": value}]}),
+    "data.image": lambda value: {"data": {"image": value}},
+    "data.file": lambda value: {"data": {"file": f"port 1\nname: {value}\n"}},
+    "annotations.name": lambda value: {"metadata": {"annotations": {"name": value}}},
+    "spec.resources": lambda value: {"spec": {"resources": f"a\n{value}"}},
+    "spec.targets": lambda value: {"spec": {"targets": [{"url": value}, [value]]}},
+    "redacted": lambda value: {"kind": "Secret", "data": {"a": value}},
+}
 
 
-@pytest.mark.parametrize(
-    "values",
-    [
-        {"password": "s3cr3t-ä"},
-        {"basicAuth": "alice:s3cr3t\nbob:s3cr4t\n"},
-        {"config": "token: abc123\npass s3cr3t\n"},
-        {"config": "port 6379\nlicense 0123-s3cr3t-4567\n"},
-    ],
-)
-def test_helm_value_stays_out_of_a_diff_however_a_chart_indents_it(values: dict[str, str]) -> None:
-    (text,) = values.values()
-    old, new = ({"data": {"file": textwrap.indent(text, " " * width)}} for width in (0, 2))
-    for diff in (object_diff(None, new), object_diff(old, new)):
-        assert diff
-        assert "s3cr" not in without_secrets("\n".join(diff), values)
+@pytest.mark.parametrize("field", PLACES)
+@pytest.mark.parametrize("value", ["Server=db;Uid=shop;Pwd=7391", "7391", 7391, "a\n7391\n"])
+def test_diff_names_the_field_but_never_shows_its_value(field: str, value: object) -> None:
+    secret, other = PLACES[field](value), PLACES[field]("other")
+    assert field in "\n".join(object_diff(other, secret))
+    for old, new in itertools.permutations((secret, other, None, pod()), 2):
+        assert "7391" not in str(object_diff(old, new))
 
 
-@pytest.mark.parametrize(
-    "text",
-    [
-        "- name: DB_PASSWORD\n  value: s3cr3t\n",
-        "password: |\n  s3cr3t\n",
-        'auth = "s3cr3t"\n',
-        "requirepass s3cr3t\n",
-        "etcd {\n    credentials root s3cr3t\n}\n",
-        "aws_access_key ID s3cr3t\n",
-        "<password>s3cr3t</password>\n",
-    ],
-)
-def test_secret_in_an_edited_text_is_hidden(text: str) -> None:
-    old, new = ({"data": {"file": content}} for content in (f"{text}ttl 30\n", "ttl 60\n"))
-    diff = object_diff(old, new)
-    assert "    - ttl 30" in diff
-    assert "s3cr" not in str((diff, object_diff(old, None)))
+def test_harmless_values_are_shown_inside_a_new_object() -> None:
+    new = pod(image="a:1@sha256:01", tty=True, resources={"limits": {"memory": "1Gi"}})
+    assert "redacted" not in str(object_diff(None, new))
 
 
-def test_variable_or_entry_that_may_be_a_key_is_hidden_but_a_reference_is_not() -> None:
-    env = [
-        {"name": "SIGNING_KEY", "value": "s3cr3t"},
-        {"name": "AUTH", "valueFrom": {"secretKeyRef": {"name": "accounts", "key": "operator"}}},
-    ]
-    diff = str(object_diff(pod(env=env) | {"data": {"ipsec-key": "s3cr3t"}}, pod(env=[])))
-    assert "s3cr" not in diff
-    assert all(name in diff for name in ("SIGNING_KEY", "ipsec-key", "accounts", "operator"))
+def test_stored_diff_that_shows_every_value_covers_the_same_change() -> None:
+    stored = ("~ data.file", "    - b", "    + c", "- spec.ttl: 1", "+ spec.ttl: 2")
+    old = {"data": {"file": "a\nb"}, "spec": {"ttl": 1}}
+    assert not exceeding(object_diff(old, {"data": {"file": "a\nc"}, "spec": {"ttl": 2}}), stored)
+    assert exceeding(object_diff(old, old | {"spec": {"ttl": 1, "other": 2}}), stored)
 
 
-def test_login_without_a_scheme_is_hidden_but_an_image_digest_is_not() -> None:
-    variable = {"name": "UPSTREAM", "value": "ana:madeup@proxy.example.org:3128"}
-    pod = {"kind": "Pod", "spec": {"env": [variable], "image": "pause:3.10@sha256:0123"}}
-    text = "\n".join(object_diff({"kind": "Pod", "spec": {}}, pod))
-    assert "madeup" not in text
-    assert "pause:3.10@sha256:0123" in text
+def test_flag_diff_shows_the_values_of_the_flags_that_pawl_sets() -> None:
+    diff = flag_diff(["--v=2", "--db=7391", "7391"], ["--v=2", "--emulated-version=1.33"])
+    assert diff == ("- --db=[redacted]", "- [redacted]", "+ --emulated-version=1.33")
+
+
+@pytest.mark.parametrize("value", ["Pwd=7391", 'a"7391-ä', "port 1\n  pass 7391\n"])
+def test_helm_error_keeps_only_harmless_values(value: str) -> None:
+    values = {"db": [{"url": value}], "image": "example:1.0"}
+    quoted = json.dumps(value, ensure_ascii=False)
+    text = without_secrets(f"example:1.0: {quoted} near {value.splitlines()[-1].strip()}", values)
+    assert text == 'example:1.0: "[redacted]" near [redacted]'

@@ -33,7 +33,7 @@ class ReleaseChanges:
 
     Args:
         release: The release, as "NAMESPACE/NAME".
-        values: The release's values. No result contains those that may be secrets.
+        values: The release's values, which are removed from the API server's errors.
         deployed: The objects in the manifest of the deployed revision.
     """
 
@@ -104,7 +104,7 @@ class ReleaseChanges:
             reverted = chart_diffs.overlap(diff, describe(live, normalized))
             manual = chart_diffs.manual_part(reverted, live)
             result.edits += (
-                RevertedEdit(subject=subject_of(new), diff=self._shown(part), is_manual=is_manual)
+                RevertedEdit(subject=subject_of(new), diff=_shortened(part), is_manual=is_manual)
                 for part, is_manual in ((manual, True), (unannounced(reverted, manual), False))
                 if part
             )
@@ -150,11 +150,11 @@ class ReleaseChanges:
 
     def _add(self, diffs: dict[str, Diff], item: Json, diff: Diff) -> None:
         if diff:  # Two API groups can have a kind of the same name.
-            diffs[subject_of(item)] = diffs.get(subject_of(item), ()) + self._shown(diff)
+            diffs[subject_of(item)] = diffs.get(subject_of(item), ()) + _shortened(diff)
 
-    def _shown(self, diff: Diff) -> Diff:
-        lines = without_secrets("\n".join(diff), self._values).split("\n")
-        return tuple(map(chart_diffs.shorten, lines))
+
+def _shortened(diff: Diff) -> Diff:
+    return tuple(map(chart_diffs.shorten, diff))
 
 
 def _with_metadata(item: Json, added: Mapping[str, Mapping[str, str]]) -> Json:

@@ -1,7 +1,6 @@
 """Runs the Helm commands that only read: downloads, rendering and dry runs."""
 
 import base64
-import json
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -17,7 +16,7 @@ from pawl.core.adapters.files import write_atomic
 from pawl.core.adapters.kube import helm
 from pawl.core.adapters.kube.helm_manifests import objects
 from pawl.core.formats import crds
-from pawl.core.formats.diffs import MAY_BE_SECRET, MIN_SECRET_LENGTH
+from pawl.core.formats.diffs import HARMLESS
 from pawl.core.model.commands import suggestion
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.json_input import decode_json
@@ -27,8 +26,8 @@ from pawl.core.model.text import single_line
 from pawl.core.verify.analysis.pack import CommandResult
 
 MAX_REASON_LENGTH = 600
-MIN_TOKEN_LENGTH = 16
-"""A value of this length may be a credential, whatever its name."""
+MIN_SECRET_LENGTH = 3
+"""Shorter values, such as "1" or "no", also occur in the words of an error."""
 _CRD_FILE = re.compile(r"[^/]+/(charts/[^/]+/)*crds/")
 
 
@@ -110,30 +109,27 @@ def error_reason(output: str, values: object) -> str:
 
 
 def without_secrets(text: str, values: object) -> str:
-    """Return a text without those of a release's values that may be secrets."""
+    """Return an error message without a release's values, except for the `HARMLESS` ones."""
     for secret in sorted(dict.fromkeys(_secrets(values)), key=len, reverse=True):
         if secret in text:
             text = re.sub(rf"(?<![^\W_]){re.escape(secret)}(?![^\W_])", REDACTED, text)
     return text
 
 
-def _secrets(node: object, *, is_secret: bool = False) -> Iterator[str]:
+def _secrets(node: object, field: str = "") -> Iterator[str]:
     if isinstance(node, dict):
         for key, value in node.items():
-            name = str(node.get("name")) if key == "value" else key  # an environment variable
-            yield from _secrets(value, is_secret=is_secret or bool(MAY_BE_SECRET.search(name)))
+            yield from _secrets(value, key)
     elif isinstance(node, list):
         for item in node:
-            yield from _secrets(item, is_secret=is_secret)
-    elif isinstance(node, str) and node and (is_secret or len(node) >= MIN_TOKEN_LENGTH):
+            yield from _secrets(item, field)
+    elif isinstance(node, str) and len(node) >= MIN_SECRET_LENGTH and field not in HARMLESS:
         yield node
         yield msgspec.json.encode(node).decode()[1:-1]  # Helm often quotes a value.
-        yield json.dumps(node)[1:-1]  # A diff also escapes the characters outside ASCII.
         yield base64.b64encode(node.encode()).decode()  # the form in a Secret
-        # A chart indents the lines of a text, and a diff shows only some of them.
-        for line in map(str.strip, node.splitlines() if "\n" in node else ()):
-            if len(line) >= MIN_SECRET_LENGTH:
-                yield from _secrets(line, is_secret=is_secret or bool(MAY_BE_SECRET.search(line)))
+        # A chart indents the lines of a text, and an error quotes only some of them.
+        for line in node.splitlines() if "\n" in node else ():
+            yield from _secrets(line.strip())
 
 
 def _archive_in(directory: Path) -> Path:

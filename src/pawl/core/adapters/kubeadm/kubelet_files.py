@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from pawl.core.documents import values
 from pawl.core.documents.trees import Unparsable
-from pawl.core.formats.diffs import object_diff, text_diff
+from pawl.core.formats.diffs import flag_diff, object_diff
 from pawl.core.model.facts import flags, kubeadm_flags
 from pawl.core.model.facts.kubeadm_flags import SOCKET_FIELD, SOCKET_FLAG
 from pawl.core.model.settings.layout import KUBELET_CONFIG
@@ -37,10 +37,11 @@ def expected_files(before: dict[str, str], after: dict[str, str]) -> dict[str, E
         config = _with_socket(config, socket)
         if flags.value_of(_flags(new_arguments), SOCKET_FLAG) is None:
             arguments = kubeadm_flags.without_flag(arguments, SOCKET_FLAG)
-    words = ("\n".join(sorted(_flags(text))) for text in (arguments, new_arguments))
     return {
         KUBELET_CONFIG: Expected(config, object_diff(_settings(config), _settings(new_config))),
-        kubeadm_flags.FILE: Expected(arguments, text_diff(*words)),
+        kubeadm_flags.FILE: Expected(
+            arguments, flag_diff(_flags(arguments), _flags(new_arguments))
+        ),
     }
 
 
