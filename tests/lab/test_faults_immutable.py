@@ -91,6 +91,7 @@ def test_template_with_the_wrong_version_stops_at_the_canary(
     nodes = set(aws.nodes())
     pawl = aws.initialized_pawl(tmp_path)
     set_publish_command(pawl, "control-plane", publish_new_image(aws, "api"))
+    pawl("check", "waive", "PAWL-G011", "group *", "--reason", "only the image has changed")
     pawl.plan("--to", NEW, "--only", "control-plane")
     may_fail("/replace/")
     with Cluster(aws.lab, tmp_path).api_user():

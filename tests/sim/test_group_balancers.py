@@ -15,6 +15,7 @@ from pawl.core.scheduling import predict
 from pawl.simulator.kubernetes.pods import Deployment
 from support.sampling import full
 from support.sim.aws import AwsCluster, SimTargetGroup
+from support.sim.group_runs import At, abort, kill
 from support.sim.groups import assert_settled
 from support.sim.harness import (
     Crash,
@@ -286,3 +287,19 @@ async def test_zones_are_not_rebalanced_while_a_run_is_paused(zones: str) -> Non
     assert (result.outcome, group.suspended) == ("paused", {"AZRebalance"}), result.why
     resume(cluster)
     assert ((await run_plan(cluster, plan)).outcome, group.suspended) == ("done", set())
+
+
+@pytest.mark.parametrize(("moved", "suspended"), [(False, set()), (True, {"AZRebalance"})])
+@virtual
+async def test_abort_resumes_rebalancing_only_in_even_zones(
+    moved: bool, suspended: set[str]
+) -> None:
+    cluster = workers(2, workloads=False)
+    cluster.aws.spread("web", "ab", 1)
+    plan, group = await plan_for(cluster, IMAGE), cluster.aws.groups["web"]
+    with pytest.raises(Crash):
+        await run_plan(cluster, plan, hook=At("after", "hold-group", kill))
+    if moved:
+        group.zones.update(dict.fromkeys(group.zones, "a"), gone="b")
+    await abort(cluster, plan)
+    assert group.suspended == suspended

@@ -197,7 +197,7 @@ async def test_size_is_also_checked_for_a_publish_command(
     assert (await Web(account, config(stack)).driver.describe()).problems == ()
     account.emulator.denied.add("DescribeStacks")  # as with the policies of pawl 0.5
     (problem,) = (await driver.describe(fresh=True)).problems
-    assert problem.kind == ("interference" if desired == SIZE else "resizing-publish")
+    assert problem.kind == "resizing-publish"
 
 
 async def test_unfinished_surge_does_not_block_a_rollback(account: StackAccount) -> None:

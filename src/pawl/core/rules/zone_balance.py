@@ -21,6 +21,13 @@ def has_zones(group: Group) -> bool:
     return group.surges and group.size > 1 and len(zones) > 1
 
 
+def is_uneven(group: Group) -> bool:
+    """Return whether the provider would move a machine to another zone."""
+    sizes = Counter(dict.fromkeys(group.zones, 0))
+    sizes.update(m.zone for m in group.active if m.zone)
+    return bool(sizes) and max(sizes.values()) - min(sizes.values()) > 1
+
+
 def next_to_delete(group: Group, old: Sequence[Machine]) -> Machine:
     """Return the old machine to delete, after its successor has launched. Among equally good
     choices, the first one in `old` wins."""

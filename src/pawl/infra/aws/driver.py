@@ -163,7 +163,8 @@ class AsgDriver(Attachments):
             ]
         is_refreshing = any(problem.kind == "rollout-active" for problem in self._refreshes)
         if fresh or self._is_held or is_refreshing or anyio.current_time() >= self._refreshes_due:
-            self._refreshes = await problems.refresh_problems(aws, group)
+            is_checked = bool(self._config.publish_command) and not self._config.publish
+            self._refreshes = await problems.refresh_problems(aws, group, is_checked=is_checked)
             self._refreshes_due = anyio.current_time() + REFRESH_CHECK_SECONDS
         return Group(
             name=self._config.name,
@@ -193,7 +194,6 @@ class AsgDriver(Attachments):
             balancers=await self.balancers(group.balancers, fresh=fresh),
             problems=(
                 *problems.setting_problems(group),
-                *(problems.rebalancing_problems(group) if self._config.surge else ()),
                 *self._refreshes,
                 *self._lasting_problems,
             ),

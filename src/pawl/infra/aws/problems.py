@@ -39,10 +39,10 @@ def setting_problems(group: AutoScalingGroup) -> Iterator[GroupProblem]:
         )
     if others := sorted(name for name in group.balancers if not is_load_balancer(name)):
         yield GroupProblem(
-            kind="interference",
+            kind="disruption",
             message=f"{subject} gets traffic from {', '.join(others)}, from which pawl cannot "
             "deregister an instance before it drains the node.",
-            remedy="Deregister the instance in a `before_drain` hook.",
+            remedy="Deregister the instance in a `before_drain` hook, and waive this finding.",
         )
     if group.has_warm_pool:
         yield GroupProblem(
@@ -52,28 +52,18 @@ def setting_problems(group: AutoScalingGroup) -> Iterator[GroupProblem]:
         )
     if group.max_lifetime:
         yield GroupProblem(
-            kind="interference",
+            kind="disruption",
             message=f"{subject} has a maximum instance lifetime, so AWS can terminate an instance "
             "during the upgrade.",
             remedy="Set the maximum instance lifetime to 0 until the upgrade is complete.",
         )
 
 
-def rebalancing_problems(group: AutoScalingGroup) -> Iterator[GroupProblem]:
-    """Yield a problem if AWS may move an instance to another zone after an unfinished rollout."""
-    if len(group.zones) > 1 and group.desired > 1 and "AZRebalance" not in group.suspended:
-        yield GroupProblem(
-            kind="interference",
-            message=f"The Auto Scaling group {group.name} spans several zones. An abort, or a "
-            "`max_surge` above 1, can leave them uneven. AWS then replaces an instance without a "
-            "drain.",
-            remedy="Add AZRebalance to the group's suspended processes, or drain nodes from a "
-            "lifecycle hook.",
-        )
-
-
-async def refresh_problems(aws: Aws, group: AutoScalingGroup) -> list[GroupProblem]:
-    """Return a problem if an instance refresh is active, or if the group had one recently."""
+async def refresh_problems(
+    aws: Aws, group: AutoScalingGroup, *, is_checked: bool
+) -> list[GroupProblem]:
+    """Return a problem if an instance refresh is active. A recent one matters too, unless pawl
+    publishes the template itself and checks that this starts none (`is_checked`)."""
     response = await aws(
         "autoscaling", "describe_instance_refreshes", AutoScalingGroupName=group.name
     )
@@ -84,14 +74,14 @@ async def refresh_problems(aws: Aws, group: AutoScalingGroup) -> list[GroupProbl
         remedy=_command("cancel-instance-refresh", group),
     )
     earlier = GroupProblem(
-        kind="interference",
+        kind="disruption",
         message=f"The Auto Scaling group {group.name} had an instance refresh recently, so a "
         "template change may start another.",
-        remedy="Check that its Terraform resource has no `instance_refresh` block.",
+        remedy="Waive this finding if updating the template starts no instance refresh.",
     )
     if any(state not in FINAL_REFRESH_STATES for state in states):
         return [active]
-    return [earlier] if states else []
+    return [earlier] if states and not is_checked else []
 
 
 def hook_problems(group: AutoScalingGroup, hooks: list[LifecycleHook]) -> list[GroupProblem]:
@@ -125,7 +115,7 @@ async def stack_problems(
     if template is None:
         message = f"pawl cannot parse the template of the CloudFormation stack {stack}."
         remedy = f"Check that {resource} has no UpdatePolicy, and the size of {group.name}."
-        return [GroupProblem(kind="interference", message=message, remedy=remedy)]
+        return [GroupProblem(kind="disruption", message=message, remedy=remedy)]
     found = []
     if _replaces_instances(stack_templates.resource(template, resource).get("UpdatePolicy")):
         found.append(
@@ -156,7 +146,7 @@ def resize_problem(group: AutoScalingGroup, size: int | None) -> GroupProblem:
     )
     if size is None:
         message = f"{update} may resize {group.name}: pawl cannot evaluate the template's sizes."
-        return GroupProblem(kind="interference", message=message, remedy=remedy)
+        return GroupProblem(kind="resizing-publish", message=message, remedy=remedy)
     message = f"{update} would resize {group.name} from {group.desired} to {size}"
     message += ", and terminate nodes without a drain." if size < group.desired else "."
     return GroupProblem(kind="resizing-publish", message=message, remedy=remedy)

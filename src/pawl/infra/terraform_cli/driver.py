@@ -300,7 +300,8 @@ class TerraformDriver:
         losses = policy.data_loss_blockers(replace(recreation, machines=outdated))
         problems = [*groups.deposed_problems(own), *_unsafe(losses)]
         is_settled = not problems and not any(whole.resource(t).is_incomplete for t in targets)
-        if not can_stop and groups.detaches_while_running(own):
+        # Any other machine has left service by then.
+        if self._group.role == "etcd" and not can_stop and groups.detaches_while_running(own):
             problems.append(
                 GroupProblem(
                     kind="abrupt-stop",

@@ -96,13 +96,6 @@ class TerraformTemplates:
                 remedy="Replace `publish` with the settings from `pawl init --terraform`. Waive "
                 "this finding only if the command cannot replace or delete a machine.",
             )
-        elif group.publish:
-            yield GroupProblem(
-                kind="unchecked-command",
-                message="has a publish command that pawl cannot check in advance. If it replaces "
-                "or deletes machines, pawl notices that only afterward.",
-                remedy="Review the command.",
-            )
 
     def _may_run_terraform(self, command: Sequence[str]) -> bool:
         """Return whether the cluster uses Terraform, or the command or its scripts mention it."""

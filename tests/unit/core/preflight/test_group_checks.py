@@ -9,6 +9,7 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.facts import edits
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import GroupProblem, GroupProgress, ProblemKind, Replacement
+from pawl.core.model.facts.workloads import Workload
 from pawl.core.model.plan import Target
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.hooks import HookConfig
@@ -20,6 +21,13 @@ from support.groups import ALL_ROLES, in_groups
 PATCH, MINOR, ETCD = Target(kubernetes="1.36.1"), Target(kubernetes="1.37.0"), Target(etcd="3.5.34")
 ALL, WORKERS = in_groups(cluster(), *ALL_ROLES), in_groups(cluster(), "worker")
 OUTDATED = edits.machines(WORKERS, "default", {"worker-1"}, outdated=True)
+CHANGED = edits.machines(WORKERS, "default", {n.host for n in WORKERS.nodes}, outdated=True)
+
+
+def with_autoscaler(state: ClusterState, replicas: int) -> ClusterState:
+    name = "main-aws-cluster-autoscaler"
+    found = Workload(kind="Deployment", namespace="ops", name=name, desired=replicas, ready=0)
+    return replace(state, workloads=(found,))
 
 
 def blocking(state: ClusterState, target: Target, conf: Config | None = None) -> dict[str, bool]:
@@ -36,7 +44,7 @@ def without_publish(state: ClusterState) -> Config:
     ("state", "target", "expected"),
     [
         (ALL, replace(PATCH, etcd="3.5.34"), {}),
-        (ALL, MINOR, {"G008": True, "G009": False}),
+        (ALL, MINOR, {"G008": True}),
         (edits.machines(ALL, "etcd", {"etcd-1"}, id="etcd-1"), ETCD, {"G007": True}),
         (edits.host(ALL, "cp-1", group=""), PATCH, {"G007": True}),
         (edits.installed(ALL, "cp-1", "etcd", pod=True), PATCH, {"G007": True}),
@@ -46,7 +54,13 @@ def without_publish(state: ClusterState) -> Config:
             PATCH,
             {},
         ),
-        (OUTDATED, MINOR, {"G011": False}),
+        (OUTDATED, MINOR, {}),
+        (CHANGED, MINOR, {"G011": True}),
+        (CHANGED, PATCH, {}),
+        (with_autoscaler(WORKERS, 1), PATCH, {"G006": True}),
+        (with_autoscaler(WORKERS, 0), PATCH, {}),
+        (with_autoscaler(WORKERS, 1), ETCD, {}),
+        (with_autoscaler(cluster(), 1), PATCH, {}),
         (OUTDATED, PATCH, {}),
         (OUTDATED, ETCD, {"G014": False}),
         (replace(WORKERS, nodes=()), PATCH, {"G015": True}),
@@ -64,7 +78,7 @@ def test_findings_match_the_cluster(
     ("number", "kind"),
     list(
         zip(
-            (1, 2, 3, 4, 30, 35, 36, 30, 32, 45, 3, 34, 34, 5, 6, 20),
+            (1, 2, 3, 4, 30, 35, 36, 30, 32, 45, 3, 34, 34, 5, 6, 6),
             get_args(ProblemKind),
             strict=True,
         )
@@ -74,7 +88,7 @@ def test_driver_problem_matters_if_the_group_is_replaced(number: int, kind: Prob
     code = f"G{number:03}"
     problem = GroupProblem(kind=kind, message="It is broken.", remedy="Fix it.")
     state = replace(WORKERS, groups=(replace(WORKERS.groups[0], problems=(problem,)),))
-    assert blocking(state, PATCH) == {code: number not in (5, 6, 20, 36)}
+    assert blocking(state, PATCH) == {code: kind not in ("interference", "shared-file")}
     is_always_reported = number in (1, 32, 34) or kind == "unsafe-publish"
     assert blocking(state, ETCD) == ({code: True} if is_always_reported else {})
 
@@ -118,8 +132,3 @@ def test_control_plane_that_may_run_unobserved_etcd_needs_a_waiver(
         state = edits.installed(state, server.host, "kube-apiserver", flags=flags)
     state = replace(state, members=(), etcd_access=False)
     assert blocking(state, PATCH).get("G017", False) is is_blocked
-
-
-def test_etcd_group_without_a_stop_command_is_reported() -> None:
-    state = replace(ALL, groups=tuple(replace(g, can_stop=False) for g in ALL.groups))
-    assert blocking(state, ETCD) == {"G019": False}

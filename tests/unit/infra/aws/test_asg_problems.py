@@ -40,8 +40,7 @@ async def describe(fields: dict[str, Any], **responses: Any) -> Group:
     [
         ({"Instances": [instance(LifecycleState="Standby")]}, "cannot-replace"),
         ({"Instances": [instance(WeightedCapacity="2")]}, "cannot-replace"),
-        ({"MaxInstanceLifetime": 86400}, "interference"),
-        ({"AvailabilityZones": ["a", "b"]}, "interference"),
+        ({"MaxInstanceLifetime": 86400}, "disruption"),
     ],
 )
 async def test_group_setting_is_reported(fields: dict[str, Any], kind: str) -> None:
@@ -49,7 +48,7 @@ async def test_group_setting_is_reported(fields: dict[str, Any], kind: str) -> N
 
 
 @pytest.mark.parametrize(
-    ("status", "kind"), [("Baking", "rollout-active"), ("Successful", "interference")]
+    ("status", "kind"), [("Baking", "rollout-active"), ("Successful", "disruption")]
 )
 async def test_instance_refresh_is_reported(status: str, kind: str) -> None:
     group = await describe({}, InstanceRefreshes=[{"Status": status}])

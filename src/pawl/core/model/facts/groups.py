@@ -25,7 +25,7 @@ ProblemKind = Literal[
     "unassigned-change",
     "abrupt-stop",
     "interference",
-    "unchecked-command",
+    "disruption",
 ]
 """The kinds of problem that a driver can detect. Each has a finding code.
 
@@ -42,12 +42,12 @@ Blockers:
     unknown-template: The template cannot be read, for example because `terraform plan` fails.
     unassigned-file: Terraform would change a possible boot file that belongs to no group.
     unassigned-change: Terraform plans another change that no step applies.
+    abrupt-stop: A disk or network interface is detached while an etcd machine is running.
+    disruption: Something else can delete a machine, or send traffic to a drained one.
 
 Warnings:
-    abrupt-stop: A disk or network interface is detached while the machine is running.
     shared-file: Publishing the template also publishes that of another group.
-    interference: Something else acts on the machines, such as a lifecycle hook or a warm pool.
-    unchecked-command: The `publish` command runs another tool.
+    interference: Something else can delay the run, such as a lifecycle hook or a warm pool.
 """
 
 

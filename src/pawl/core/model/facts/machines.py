@@ -49,6 +49,14 @@ def running_version(state: ClusterState, role: GroupRole, host: str) -> str:
     return (fact.version if fact else "") or ""
 
 
+def template_version(state: ClusterState, group: Group) -> str:
+    """Return the version that the machines from a group's present template run, or "" if none shows
+    it. pawl cannot read the version in the template itself."""
+    current = [] if group.is_template_unknown else [m for m in group.active if not m.outdated]
+    versions = {release_prefix(running_version(state, group.role, m.name)) for m in current} - {""}
+    return versions.pop() if len(versions) == 1 else ""
+
+
 def is_release(version: str, target: str) -> bool:
     """Return whether a reported version is the release `target`, ignoring a vendor's suffix."""
     return target in (version, release_prefix(version))

@@ -2,12 +2,13 @@
 
 from collections.abc import Iterator
 
+from pawl.core.model.commands import command
 from pawl.core.model.conditions import Unknown, Violated
 from pawl.core.model.facts import flags, machines
 from pawl.core.model.facts.groups import Group, GroupProblem, ProblemKind
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plural import abbreviate, counted
-from pawl.core.model.version import Minor
+from pawl.core.model.version import Minor, minor_of
 from pawl.core.model.version_table import KUBEADM_LEARNER_SINCE
 from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules import quorum, skew
@@ -24,7 +25,7 @@ _PROBLEM_CODES: dict[ProblemKind, Code] = {
     "unsafe-change": Code.REPLACEMENT_UNSAFE,
     "abrupt-stop": Code.ABRUPT_STOP,
     "interference": Code.OTHER_AUTOMATION,
-    "unchecked-command": Code.PUBLISH_UNCHECKED,
+    "disruption": Code.OTHER_AUTOMATION,
     "unsafe-publish": Code.PUBLISH_UNSAFE,
     "unsafe-plain-apply": Code.PLAIN_APPLY_UNSAFE,
     "shared-file": Code.PUBLISHED_TOGETHER,
@@ -73,8 +74,22 @@ def driver_problems(facts: Facts) -> Iterator[Finding]:
 
 def problem_finding(group: str, problem: GroupProblem) -> Finding:
     """Return the finding for a problem of the named group."""
-    code = _PROBLEM_CODES[problem.kind]
-    return finding(code, Subject("group", group), problem.message, problem.remedy)
+    code, only_delays = _PROBLEM_CODES[problem.kind], problem.kind == "interference"
+    return finding(code, Subject("group", group), problem.message, problem.remedy, warn=only_delays)
+
+
+@check(Exempt.RUNNING_CLUSTER)
+def autoscalers(facts: Facts) -> Iterator[Finding]:
+    """Report a running Cluster Autoscaler, which drains nodes and resizes groups on its own."""
+    for it in facts.state.workloads if facts.replaced_groups("worker") else ():
+        if it.kind == "Deployment" and it.desired and it.name.endswith("cluster-autoscaler"):
+            stop = command(t"kubectl -n {it.namespace} scale deploy/{it.name} --replicas=0")
+            yield finding(
+                Code.OTHER_AUTOMATION,
+                f"Deployment {it.namespace}/{it.name}",
+                "can drain and delete a second node while pawl replaces one.",
+                f"Run `{stop}`, and scale it up again after the run.",
+            )
 
 
 @check(Exempt.RUNNING_CLUSTER)
@@ -150,20 +165,15 @@ def control_plane(facts: Facts) -> Iterator[Finding]:
     state, groups = facts.state, facts.replaced_groups("control-plane")
     if not groups:
         return
+    has_own_add_ons = facts.config.layout.supports.bundled_add_ons
     if _is_minor_upgrade(facts) and (len(state.api_servers) > 1 or groups[0].surges):
+        add_ons = " Its template may also apply new add-ons to every node."
         yield finding(
             Code.REPLACEMENT_SKEW,
             "control plane",
             "is replaced one machine at a time. If a new machine's kubelet and controllers use the "
             "load balancer, they reach older API servers, and its pods may not start until the "
-            "last old server is gone.",
-        )
-    if _is_minor_upgrade(facts) and not facts.config.layout.supports.bundled_add_ons:
-        yield finding(
-            Code.MACHINE_APPLIES_ADD_ONS,
-            "control plane",
-            "may apply add-ons when a machine boots. The canary then changes kube-proxy, DNS or "
-            "the network plugin on every node.",
+            f"last old server is gone.{'' if has_own_add_ons else add_ons}",
         )
     abrupt = [
         a.host
@@ -194,7 +204,7 @@ def templates(facts: Facts) -> Iterator[Finding]:
                 f"has {counted(outdated, 'outdated machine')} that this plan does not replace.",
                 f"To include the group, pass the template's version to {option}.",
             )
-        elif outdated and group.surges and _is_minor_upgrade(facts):
+        elif outdated and _may_launch_new_minor(facts, group):
             yield finding(
                 Code.TEMPLATE_CHANGED,
                 _subject(group),
@@ -207,6 +217,18 @@ def templates(facts: Facts) -> Iterator[Finding]:
                 _subject(group),
                 "has no publish command, so the run pauses until you update its template.",
             )
+
+
+def _may_launch_new_minor(facts: Facts, group: Group) -> bool:
+    """Return whether a group launches machines by itself, from a template of an unknown version,
+    while the cluster is not ready for the target's minor version."""
+    state = facts.state
+    launches = group.surges or not all(m.keeps_name for m in group.machines)
+    if not (launches and _is_minor_upgrade(facts)) or machines.template_version(state, group):
+        return False
+    # An earlier run changes kubeadm-config only after the snapshot and the approval.
+    is_approved = minor_of(state.kubeadm_version) == Minor.parse(facts.target.kubernetes)
+    return not (group.role == "control-plane" and is_approved)
 
 
 @check(Exempt.SYMPTOM)
@@ -270,10 +292,3 @@ def deletions(facts: Facts) -> Iterator[Finding]:
         verdict = runs_no_etcd(state, group, group.active)
         if isinstance(verdict, Unknown) and not state.etcd_access:
             yield unknown_etcd_location(group, verdict.reason)
-        if group.role == "etcd" and not group.can_stop:
-            yield finding(
-                Code.NO_STOP_COMMAND,
-                _subject(group),
-                "has no stop command. If a new machine starts with the wrong data disk, pawl can "
-                "stop its member only over SSH, which a new host key prevents.",
-            )

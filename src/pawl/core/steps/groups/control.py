@@ -17,7 +17,7 @@ from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.facts.groups import Group, GroupProgress, GroupRole, Machine, Replacement
 from pawl.core.ports.groups import Gate, ZonedDriver
 from pawl.core.rules.membership import blocks_join
-from pawl.core.rules.zone_balance import has_zones
+from pawl.core.rules.zone_balance import has_zones, is_uneven
 from pawl.core.steps.groups import ownership
 
 
@@ -209,12 +209,6 @@ class GroupControl:
             async with self._ctx.effect("hold-group", self.name, on_host=False):
                 await self.driver.hold()
 
-    async def restore_keeping_zones(self) -> None:
-        """Restore the saved settings, except the balancing of zones. They stay saved."""
-        progress, driver = self.progress, cast(ZonedDriver, self.driver)
-        async with self._ctx.effect("restore-group", self.name, on_host=False):
-            await driver.restore_keeping_zones(progress.settings, progress.peak_size)
-
     async def restore(self) -> None:
         """Restore the saved settings. They stay saved during a surge, which can keep the driver
         from restoring the maximum size."""
@@ -225,6 +219,22 @@ class GroupControl:
             await self._store(
                 lambda p: p if p.replacements else replace(p, settings={}, peak_size=0)
             )
+
+    async def release(self, *, is_unfinished: bool = False) -> str:
+        """Like `restore`, but keep the provider from rebalancing zones that are uneven, or that the
+        rest of a rollout makes uneven. Return a note if it does. The settings then stay saved."""
+        if not (progress := self.progress).settings:
+            return ""
+        group, driver = await self.describe(), cast(ZonedDriver, self.driver)
+        if not (is_uneven(group) or (is_unfinished and has_zones(group))):
+            await self.restore()
+            return ""
+        async with self._ctx.effect("restore-group", self.name, on_host=False):
+            await driver.restore_keeping_zones(progress.settings, progress.peak_size)
+        return (
+            f" Group {self.name} keeps AZRebalance suspended until a run ends with even zones, "
+            "because rebalancing terminates machines without a drain."
+        )
 
 
 async def observe_cluster(ctx: Context, nodes: Collection[str] | None = None) -> ClusterState:
@@ -253,16 +263,7 @@ async def restore_groups(ctx: Context) -> list[str]:
     unfinished = {action.group for action in pending if isinstance(action, ReplaceMachine)}
     for name in ctx.ports.groups:
         control = GroupControl(ctx, name)
-        if not control.progress.settings:
-            continue
-        # The zones are uneven during a rollout, which the provider would correct without a drain.
-        if name in unfinished and has_zones(await control.describe()):
-            await control.restore_keeping_zones()
-            notes.append(
-                f"Restored the settings of group {name}, but it does not rebalance its zones until "
-                "the run completes or is aborted."
-            )
-        else:
-            await control.restore()
-            notes.append(f"Restored the settings of group {name}.")
+        if control.progress.settings:
+            kept = await control.release(is_unfinished=name in unfinished)
+            notes.append(f"Restored the settings of group {name}.{kept}")
     return notes

@@ -179,8 +179,7 @@ async def verify_group(action: VerifyGroup, ctx: Context) -> str:
                 notes += await wait_for_daemonsets(ctx, node.name)
                 names.append(node.name)
         await ctx.concurrently(*(partial(successor.check_network, name=name) for name in names))
-    await control.restore()
-    return f"group {group.name} runs {action.target}{notes}."
+    return f"group {group.name} runs {action.target}{notes}.{await control.release()}"
 
 
 def _require_progress(ctx: Context, action: VerifyGroup, group: Group, old: list[Machine]) -> None:
