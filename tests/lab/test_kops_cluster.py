@@ -64,6 +64,7 @@ def test_plan_needs_only_init_the_pinned_etcd_version_and_the_waivers(pawl: Pawl
     assert [g["kops"] for g in groups] == [{"cluster": CLUSTER, "state_store": STATE_STORE}] * 4
     for group in (g["name"] for g in groups if g["role"] == "control-plane"):
         pawl("check", "waive", "PAWL-G017", f"group {group}", "--reason", "etcd-manager moves it")
+    pawl("check", "waive", "PAWL-H052", "etcd", "--reason", "etcd-manager takes the backups")
 
     refused = pawl.when_healthy("plan", "--to", NEW)
 

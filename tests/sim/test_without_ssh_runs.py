@@ -32,6 +32,8 @@ from support.sim.groups import assert_settled, grouped
 from support.sim.harness import versions, virtual
 from support.sim.recovery import first_advice, small_drill
 
+BACKUP_WAIVER = replace(SKEW_WAIVER, code="PAWL-H052", subject="etcd")
+
 
 class WithoutEtcd:
     """Observes a cluster as the live observer does if pawl.yaml has no `etcd` section."""
@@ -98,7 +100,10 @@ async def test_upgrade_without_etcd_access_takes_and_promises_no_snapshot() -> N
     with pytest.raises(Refused, match="PAWL-G017 group control-plane: may run etcd"):
         planner.plan(state, target, cluster.config, waivers=[SKEW_WAIVER])
     elsewhere = replace(SKEW_WAIVER, code="PAWL-G017", subject="group control-plane")
-    upgrade = planner.plan(state, target, cluster.config, waivers=[SKEW_WAIVER, elsewhere])
+    with pytest.raises(Refused, match="PAWL-H052 etcd: is not accessible"):
+        planner.plan(state, target, cluster.config, waivers=[SKEW_WAIVER, elsewhere])
+    waivers = [SKEW_WAIVER, elsewhere, BACKUP_WAIVER]
+    upgrade = planner.plan(state, target, cluster.config, waivers=waivers)
     own_plans.remember(session, upgrade)
     assert "PAWL-H052" in {finding.code for finding in upgrade.findings}
     assert not any("snapshot" in step.rollback.description for step in upgrade.steps)
@@ -109,11 +114,17 @@ async def test_upgrade_without_etcd_access_takes_and_promises_no_snapshot() -> N
 
 
 @virtual
-async def test_single_control_plane_is_upgraded_in_place_without_etcd_access() -> None:
+async def test_single_control_plane_is_upgraded_in_place_without_etcd_access(
+    tmp_path: Path,
+) -> None:
     cluster = SimCluster(etcd=1, control_planes=1, workers=2, workloads=False)
     hosts = tuple(h for h in cluster.config.hosts if "etcd" not in h.roles)
-    cluster.config = replace(cluster.config, hosts=hosts, etcd=None)
+    file = tmp_path / "waivers.yaml"
+    file.write_bytes(msgspec.yaml.encode({"waivers": [BACKUP_WAIVER]}))
+    findings = replace(cluster.config.findings, waivers=str(file))
+    cluster.config = replace(cluster.config, hosts=hosts, etcd=None, findings=findings)
     session = cluster.session()
+    session.waivers = (BACKUP_WAIVER,)
     session.observer, session.etcd = WithoutEtcd(session.observer), None
     upgrade = await plan(session, Goal(kubernetes="1.37.0"))
     assert "PAWL-H052" in {finding.code for finding in upgrade.findings}
@@ -167,7 +178,7 @@ async def test_control_plane_with_one_group_per_machine_is_rolled_back(tmp_path:
     cluster.add_group("worker")
     moved = replace(SKEW_WAIVER, code="PAWL-G017", subject="group group-cp-*")
     file = tmp_path / "waivers.yaml"
-    file.write_bytes(msgspec.yaml.encode({"waivers": [SKEW_WAIVER, moved]}))
+    file.write_bytes(msgspec.yaml.encode({"waivers": [SKEW_WAIVER, moved, BACKUP_WAIVER]}))
     findings = replace(cluster.config.findings, waivers=str(file))
     cluster.config = replace(cluster.config, hosts=(), ssh=None, etcd=None, findings=findings)
     session, before = cluster.session(), versions(cluster)

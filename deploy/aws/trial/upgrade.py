@@ -67,6 +67,7 @@ class Upgrade:
     def _plan(self, version: str) -> str:
         """Create and approve the plan, and return its digest."""
         self._pawl("check", "waive", "PAWL-G008", "control plane", "--reason=A disposable cluster")
+        self._pawl("check", "waive", "PAWL-H052", "etcd", "--reason=A disposable cluster")
         self._pawl("plan", f"--to={version}", "--no-changelog", "--out=plan.json")
         plan = json.loads((self._directory / "plan.json").read_text("utf-8"))
         approvals = {"plan", *(step["approval"] for step in plan["steps"] if step.get("approval"))}

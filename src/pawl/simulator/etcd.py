@@ -44,7 +44,6 @@ class SimEtcd:
     leader_changes: int = 0
     alarms: tuple[str, ...] = ()
     users: tuple[str, ...] = ()
-    has_events_cluster: bool = False
     corrupt: set[str] = field(default_factory=set)
     foreign: set[str] = field(default_factory=set)
     """The members at whose address another etcd cluster responds."""

@@ -158,9 +158,7 @@ class SimHosts(SimPort):
         return True  # The simulator runs no commands.
 
     async def file_identity(self, host: str, path: str) -> str:
-        world, found = await self.reach(host)
-        if path.endswith("/etcd-events.service"):
-            return "1.1" if world.etcd.has_events_cluster else ""
+        _, found = await self.reach(host)
         return found.data_identity if found.disk_has_data else ""
 
     async def remove_staged(self, host: str, component: str, version: str, epoch: int) -> None:

@@ -52,9 +52,7 @@ def select_main_etcd(
             machine = replace(machine, surveyed=replace(surveyed, components=components))
         filtered.append(machine)
     notes = [
-        f"{unit} on {', '.join(names)} is a separate etcd instance, which pawl does not manage. If "
-        "it uses the same binary, it will run the new release the next time it starts. Restart it "
-        "after an upgrade, one host at a time"
+        f"{unit} on {', '.join(names)} is a separate etcd instance, which pawl does not manage"
         for unit, names in hosts_by_unit.items()
     ]
     return filtered, reasons, notes

@@ -10,9 +10,6 @@ from pawl.core.model.plural import abbreviate
 from pawl.core.model.text import single_line
 from pawl.core.model.version import Minor, minor_of
 
-EVENTS_UNIT = "/etc/systemd/system/etcd-events.service"
-"""Kubespray's separate etcd cluster for events, which runs the binary of the main cluster."""
-
 
 async def require_no_etcd_users(cluster: Cluster, plan: Plan, state: ClusterState) -> None:
     """Raise `Refused` if the plan lowers the cluster version from 3.5, and etcd has users.
@@ -32,21 +29,3 @@ async def require_no_etcd_users(cluster: Cluster, plan: Plan, state: ClusterStat
                 "for each, and repeat this command. You can add them again afterward."
             ]
         )
-
-
-async def require_events_etcd_can_follow(cluster: Cluster, plan: Plan, state: ClusterState) -> None:
-    """Raise `Refused` if the events cluster, which pawl does not restart, would skip a minor
-    version at its next start. etcd does not support that."""
-    target = minor_of(plan.target.etcd)
-    for member in state.members if target else ():
-        host, running = state.host(member.host), minor_of(member.version or "")
-        if not (host and host.ssh and host.reachable and not host.group and running and target):
-            continue
-        if target > running + 1 and await cluster.hosts.file_identity(host.name, EVENTS_UNIT):
-            raise Refused(
-                [
-                    f"{Code.INVALID_TARGET} {host.name} also has etcd-events.service, which would "
-                    f"skip etcd {running + 1} at its next start. Upgrade with `--etcd "
-                    f"{running + 1}` first, and then restart that unit on one host at a time."
-                ]
-            )

@@ -19,7 +19,7 @@ from pawl.app.check.release_data import release_data_for
 from pawl.app.cluster import Cluster
 from pawl.app.planning import own_plans
 from pawl.app.planning.earlier_attempts import earlier_attempts
-from pawl.app.planning.etcd_limits import require_events_etcd_can_follow, require_no_etcd_users
+from pawl.app.planning.etcd_limits import require_no_etcd_users
 from pawl.app.planning.goal import Goal, resolve_target
 from pawl.app.planning.helm_charts import with_charts
 from pawl.app.planning.object_changes import with_object_changes
@@ -154,7 +154,6 @@ async def _plan_upgrade(
     )
     upgrade = await with_object_changes(cluster, await compute_plan(goal, inputs, lookups), state)
     await require_no_etcd_users(cluster, upgrade, state)
-    await require_events_etcd_can_follow(cluster, upgrade, state)
     gaps = [await gap(upgrade, cluster, state) for gap in (_test_restore_gap, _network_check_gap)]
     return replace(
         upgrade,

@@ -207,7 +207,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
         with_component("worker-1", "kubelet", running_version="", selected_version="", staged={}),
         TARGET,
     ),
-    ("H052", W, cluster_with(etcd_access=False, members=()), replace(TARGET, etcd="")),
+    ("H052", B, cluster_with(etcd_access=False, members=()), replace(TARGET, etcd="")),
     ("E001", B, member(healthy=False), TARGET),
     ("E002", B, member(version=None), TARGET),
     ("E003", B, member(alarms=("NOSPACE",)), TARGET),
@@ -685,6 +685,7 @@ def test_every_code_has_a_test_case() -> None:
         c for c in Code if c.startswith(("PAWL-E", "PAWL-C", "PAWL-H", "PAWL-N", "PAWL-W0"))
     } - {
         *("PAWL-H043", "PAWL-H044"),  # tests/sim/test_staged_files.py
+        "PAWL-E043",  # test_etcd_clusters.py
         "PAWL-C029",  # only in rollback plans: tests/sim/test_canary.py
         "PAWL-N017",  # tests/security/test_api_workers.py
         "PAWL-N016",  # tests/sim/test_changing_workers.py

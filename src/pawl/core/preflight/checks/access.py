@@ -63,14 +63,3 @@ def managed(facts: Facts) -> Iterator[Finding]:
                 else "Correct `layout` in pawl.yaml, or replace the machines instead "
                 "(docs/how-to/machine-groups.md).",
             )
-
-
-@check(Exempt.NEW_VERSION)
-def etcd_access(facts: Facts) -> Iterator[Finding]:
-    if facts.makes_backup and not facts.state.etcd_access:
-        yield finding(
-            Code.NO_SNAPSHOT,
-            "etcd",
-            "is not accessible to pawl, so the plan takes no snapshot. Only a backup can undo a "
-            "minor version upgrade of the control plane.",
-        )
