@@ -88,7 +88,20 @@ def test_unmatched_waiver_has_no_effect_and_is_reported() -> None:
 @pytest.mark.parametrize("code", [str(c) for c in Code if c[5] in "ECHNP"])
 def test_run_safety_checks_cannot_be_waived(code: str) -> None:
     entry = {"code": code, "owner": "a", "expires": "2027-01-31", "reason": "b"}
-    if code[5:] in ("H019", "H023", "H025", "H034", "H060", "H061", "H070", "C010", "C040"):
+    if code[5:] in (
+        "H046",
+        "H052",
+        "E043",
+        "H019",
+        "H023",
+        "H025",
+        "H034",
+        "H060",
+        "H061",
+        "H070",
+        "C010",
+        "C040",
+    ):
         assert accept.decode([entry | {"subject": "a"}], "w", set(Code))
         return
     with pytest.raises(ConfigError, match="cannot be waived"):
