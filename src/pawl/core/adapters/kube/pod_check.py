@@ -25,6 +25,7 @@ FAILURE_SECONDS = 45.0
 """The time for which an error must last. The kubelet retries after 10 and 30 seconds."""
 _START_FAILURES = ("StartError", "ContainerCannotRun")
 """The reasons with which containerd and Docker report a container whose process did not start."""
+_CHANGED = "admission control adds a container, a command or a volume to the copy, or schedules it"
 _QUOTA = re.compile(r"exceeded quota: .*, used: (\S+), limited: (\S+)")
 
 
@@ -37,20 +38,20 @@ async def check_pod(
     if original is None:
         raise Unreachable(f"pod {pod} was deleted while pawl tested a copy of it")
     lifetime, denials = int(seconds) + 60, []
-    for copy in pod_copy.copies(original, node, lifetime):
-        if denial := await _copy_denial(client, copy):
-            denials.append(denial)
-        else:
-            return PodCheck(await _run(client, copy, seconds, on_poll))
+    for copy in pod_copy.copies(original, lifetime):
+        outcome = await _test(client, copy, node, seconds, on_poll)
+        if not isinstance(outcome, str):
+            return PodCheck(outcome)
+        denials.append(outcome)
 
     # The cause may apply only to a copy, such as a required label, or to the replacement too.
     result = await _dry_run(client, pod_copy.replacement(original))
     if isinstance(result, str) and not _fits_quota_after_eviction(result):
         return PodCheck(Unknown(f"the API server rejects a new pod like it: {result}"))
-    copy = pod_copy.copy_for_kube_system(original, node, lifetime)
-    if await _copy_denial(client, copy):
+    copy = pod_copy.copy_for_kube_system(original, lifetime)
+    verdict = await _test(client, copy, node, seconds, on_poll)
+    if isinstance(verdict, str):
         return PodCheck(Unknown(denials[0]))
-    verdict = await _run(client, copy, seconds, on_poll)
     if verdict != HOLDS and original["spec"].get("imagePullSecrets"):
         verdict = Unknown(denials[0])  # The missing pull secrets may be the cause.
     return PodCheck(verdict, denial=denials[0])
@@ -74,15 +75,6 @@ async def _dry_run(client: KubeClient, pod: Object) -> Object | str:
         return single_line(error.failure.message or str(error))
 
 
-async def _copy_denial(client: KubeClient, copy: Object) -> str | None:
-    admitted = await _dry_run(client, copy)
-    if isinstance(admitted, str):
-        return admitted
-    if not pod_copy.is_inert(admitted):
-        return "admission control adds a container, a command or a volume to the copy"
-    return None
-
-
 def _fits_quota_after_eviction(denial: str) -> bool:
     """Return whether a pod was rejected only because the original still uses the quota. The quota
     is the last admission check, so the others have passed."""
@@ -92,14 +84,29 @@ def _fits_quota_after_eviction(denial: str) -> bool:
     return all(parse(a, MILLI) <= parse(b, MILLI) for a, b in zip(used, limits, strict=False))
 
 
-async def _run(
-    client: KubeClient, copy: Object, seconds: float, on_poll: Callable[[], None]
-) -> Verdict:
-    """Create a copy, wait for the result, and delete it."""
-    namespace = copy["metadata"]["namespace"]
-    path = object_path(namespace, "Pod", copy["metadata"]["name"])
+async def _test(
+    client: KubeClient, copy: Object, node: str, seconds: float, on_poll: Callable[[], None]
+) -> Verdict | str:
+    """Create a copy, bind it to the node, wait for the result, and delete it. Return a string if
+    admission control rejects or changes the copy."""
+    admitted = await _dry_run(client, copy)
+    if isinstance(admitted, str):
+        return admitted
+    if not pod_copy.is_inert(admitted):
+        return _CHANGED
+    namespace, name = copy["metadata"]["namespace"], copy["metadata"]["name"]
+    path = object_path(namespace, "Pod", name)
     try:
         await client.done("POST", namespaced_path(namespace, "Pod"), copy, 409)
+        # A webhook that fails open can miss the dry run, and still change the stored pod.
+        stored = await client.get(path, Object)
+        if not pod_copy.is_inert(stored):
+            return _CHANGED
+        binding = {
+            "metadata": {"name": name, "uid": stored["metadata"]["uid"]},
+            "target": {"kind": "Node", "name": node},
+        }
+        await client.done("POST", f"{path}/binding", binding, 409)  # A retry gets a conflict.
         return await _wait_for_containers(client, path, seconds, on_poll)
     except KubeRefused as error:
         if isinstance(error, Unreachable):

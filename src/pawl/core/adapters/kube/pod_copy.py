@@ -19,9 +19,11 @@ Object = dict[str, Any]
 
 COMMAND = "/proc/pawl-pod-check"
 """A path that no image or volume can provide, because the runtime mounts procfs at /proc."""
+SCHEDULER = "pawl-pod-check"
+"""No scheduler has this name, so a copy reaches a node only when pawl binds it."""
 REMOVED_FROM_POD = (
-    # The API server sets these, and rejects some of them in a new pod.
-    "ephemeralContainers", "overhead", "preemptionPolicy", "priority",
+    # Kubernetes sets these, and rejects some of them in a new pod.
+    "ephemeralContainers", "nodeName", "overhead", "preemptionPolicy", "priority",
     # These reserve resources, or affect where other pods are scheduled.
     "resourceClaims", "resources", "schedulingGroup", "topologySpreadConstraints", "workloadRef",
 )  # fmt: skip
@@ -42,7 +44,7 @@ _NO_REQUESTS = {"cpu": "0", "memory": "0"}
 _SMALL_LIMITS = {"cpu": "100m", "memory": "64Mi"}
 
 
-def copies(original: Object, node: str, lifetime: int) -> Iterator[Object]:
+def copies(original: Object, lifetime: int) -> Iterator[Object]:
     """Yield copies for the original's namespace, for use until admission control accepts one.
 
     The first requests no resources, so it takes no capacity from other pods. The second also has
@@ -50,16 +52,16 @@ def copies(original: Object, node: str, lifetime: int) -> Iterator[Object]:
     LimitRange. The kubelet stops each copy after `lifetime` seconds, even if pawl was killed.
     """
     for overrides in ({"requests": _NO_REQUESTS}, _small_resources(), {}):
-        pod = _copy(original, node, lifetime)
+        pod = _copy(original, lifetime)
         for container in pod["spec"]["containers"]:
             container["resources"] |= overrides
         yield pod
 
 
-def copy_for_kube_system(original: Object, node: str, lifetime: int) -> Object:
+def copy_for_kube_system(original: Object, lifetime: int) -> Object:
     """Return a copy for kube-system, without the references to the original's namespace. They
     would resolve to the objects of kube-system, which the pod's owner must not be able to use."""
-    pod = _copy(original, node, lifetime)
+    pod = _copy(original, lifetime)
     pod["metadata"]["namespace"] = "kube-system"
     spec = pod["spec"]
     for field in ("imagePullSecrets", "serviceAccount", "serviceAccountName"):
@@ -88,10 +90,12 @@ def replacement(original: Object) -> Object:
 
 
 def is_inert(pod: Object) -> bool:
-    """Return whether a copy still runs no code and mounts no data after admission control."""
+    """Return whether a copy still runs no code, mounts no data and waits for its binding after
+    admission control."""
     spec = pod["spec"]
     return (
-        not spec.get("initContainers")
+        spec.get("schedulerName") == SCHEDULER
+        and not any(map(spec.get, ("initContainers", "nodeName", "schedulingGates")))
         and all(c.get("command") == [COMMAND] for c in spec["containers"])
         and all(LOCAL_VOLUMES.intersection(volume) for volume in spec.get("volumes", ()))
     )
@@ -105,7 +109,7 @@ def _small_resources() -> Object:
     return {"requests": _NO_REQUESTS, "limits": _SMALL_LIMITS}
 
 
-def _copy(original: Object, node: str, lifetime: int) -> Object:
+def _copy(original: Object, lifetime: int) -> Object:
     source, spec = original["metadata"], deepcopy(original["spec"])
     for field in REMOVED_FROM_POD:
         spec.pop(field, None)
@@ -118,7 +122,7 @@ def _copy(original: Object, node: str, lifetime: int) -> Object:
         _disarm(container, source)
     _keep_volumes(spec, [volume for volume in spec.get("volumes", ()) if _is_harmless(volume)])
     spec |= {
-        "nodeName": node,
+        "schedulerName": SCHEDULER,
         "restartPolicy": "Never",
         "activeDeadlineSeconds": lifetime,
         "terminationGracePeriodSeconds": 0,

@@ -138,13 +138,14 @@ async def check(
     """Check the pod with a kubelet that reports a status and an event. Return the copy too."""
     seen: Object = {}
 
-    async def list_copies() -> list[Object]:
-        return await client.list_all("/api/v1/pods", Object, {"labelSelector": IMAGE_CHECK})
+    async def list_copies(fields: str = "") -> list[Object]:
+        selectors = {"labelSelector": IMAGE_CHECK, "fieldSelector": fields}
+        return await client.list_all("/api/v1/pods", Object, selectors)
 
     reported = anyio.Event()
 
     async def kubelet() -> None:
-        while not (pods := await list_copies()):
+        while not (pods := await list_copies("spec.nodeName=new")):
             await anyio.sleep(0.05)
         seen.update(pods[0])
         metadata = {key: seen["metadata"][key] for key in ("namespace", "name", "uid")}
@@ -160,7 +161,7 @@ async def check(
         """Delays the polls of the copy until the kubelet has reported."""
 
         async def get(self, path: str, *arguments: Any, **options: Any) -> Any:
-            if "/pods/pawl-" in path:
+            if "/pods/pawl-" in path and await list_copies("spec.nodeName=new"):
                 await reported.wait()
             return await super().get(path, *arguments, **options)
 
@@ -184,7 +185,7 @@ async def test_copy_differs_from_the_original_only_in_unsafe_fields(client: Kube
     spec = pod["spec"]
     assert changed(original, spec) - {"resourceClaims"} == {
         "activeDeadlineSeconds", "affinity", "containers", "initContainers", "nodeName", "priority",
-        "priorityClassName", "restartPolicy", "terminationGracePeriodSeconds",
+        "priorityClassName", "restartPolicy", "schedulerName", "terminationGracePeriodSeconds",
         "topologySpreadConstraints", "volumes",
     }  # fmt: skip
     assert [c["command"] for c in spec["containers"]] == [[COMMAND]] * 3
@@ -289,13 +290,45 @@ async def test_pod_whose_replacement_would_be_rejected_fails(
     [
         ("containers", {"name": "agent", "image": "agent:1"}),
         ("initContainers", {"name": "agent", "image": "agent:1"}),
+        ("schedulingGates", {"name": "example.com/queue"}),
         ("volumes", {"name": "cache", "persistentVolumeClaim": {"claimName": "cache"}}),
     ],
 )
 async def test_copy_that_a_webhook_has_extended_is_not_inert(
     client: KubeClient, field: str, injected: Object
 ) -> None:
-    copy = next(copies(await create_pod(client, "shop"), "new", 60))
+    copy = next(copies(await create_pod(client, "shop"), 60))
     assert is_inert(copy)
     copy["spec"].setdefault(field, []).append(injected)
     assert not is_inert(copy)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"initContainers": [{"name": "agent", "image": "agent:1"}]},
+        {"containers": [{"name": "agent", "image": "agent:1"}]},
+        {"schedulerName": "default-scheduler"},
+    ],
+)
+async def test_copy_that_differs_from_its_dry_run_is_never_bound(
+    client: KubeClient, change: Object
+) -> None:
+    await create_pod(client, "shop")
+    posted: list[str] = []
+
+    class Injecting(KubeClient):
+        """Changes the stored pods, like a webhook that misses the dry runs."""
+
+        async def done(self, method: str, path: str, body: Any, *codes: Any, **options: Any) -> Any:
+            if method == "POST":
+                posted.append(path.rpartition("/")[2])
+                body = body | {"spec": body.get("spec", {}) | change}
+            return await super().done(method, path, body, *codes, **options)
+
+    own = Injecting(client.login, client.addresses[0], 30.0)
+    result = await ApiKube(own).check_pod("shop/db", "new", 0.0, lambda: None)
+    await own.aclose()
+    assert "admission control adds" in str(result.verdict)
+    assert set(posted) == {"pods"}
+    assert await client.list_all("/api/v1/pods", Object, {"labelSelector": IMAGE_CHECK}) == []
