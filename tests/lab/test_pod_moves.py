@@ -23,10 +23,8 @@ def test_every_pod_moves_once_without_user_impact(lab_maker: Callable[..., Lab])
             json.dumps(details(measurement), indent=1),
         )
     assert measurement.availability.pods_to_move >= 7, context
-    done = [e for e in replacement.events if e["event"] == "effect-done"]
-    spread = sum(e["step"] == "verify/spread-replicas" for e in done)
     pods = measurement.availability
-    assert pods.starts == pods.pods_to_move + spread, context
+    assert pods.starts == pods.pods_to_move, context
     assert {name: metrics[name] for name in ZERO} == dict.fromkeys(ZERO, 0), context
     for probe in measurement.probes.values():
         assert probe.sent > 50, context

@@ -231,7 +231,7 @@ def test_crash_around_every_effect_leaves_no_temporary_change(way: str) -> None:
             c.identity for c in cluster.world.changes if c.verb in ("evict", "delete")
         )
         assert not [k for k, n in removals.items() if n > 1]
-        assert change_count(cluster, "restart") <= 4, "one per node, and one for the spread"
+        assert change_count(cluster, "restart") <= 3, "one per node"
         assert len(set(cluster.world.pods.names) - before) == 3 * change_count(cluster, "restart")
         assert_reverted(cluster)
 

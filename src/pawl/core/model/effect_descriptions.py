@@ -26,7 +26,7 @@ STEP_TITLES = {
     "set-add-on-images": "{0.workload} rollback",
     "set-etcd-tag": "etcd version update in kubeadm-config",
     "soak": "Soak period",
-    "spread-replicas": "Spreading of replicas",
+    "spread-replicas": "Spread of replicas",
     "stage-binaries": "Staging of {0.component} {0.version} on {0.host}",
     "stage-images": "Image pull for {0.target}",
     "uncordon-nodes": "Removal of cordons and taints",

@@ -13,7 +13,6 @@ from pawl.core.model.actions import (
     InstallAddOn,
     MoveEtcdLeader,
     NodeAction,
-    SpreadReplicas,
 )
 from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.facts.add_ons import name_of
@@ -94,8 +93,6 @@ def key_facts(plan: Plan, *, details: bool = False) -> list[tuple[str, str]]:
     if nodes := {s.action.node for s in plan.steps} - {"", *undrained}:
         facts.append(("Drains", f"{counted(len(nodes), 'node')}, respecting PodDisruptionBudgets"))
     facts += _labeled("Workloads", _workload_changes(plan))
-    if details and any(isinstance(s.action, SpreadReplicas) for s in plan.steps):
-        facts.append(("After drains", "replicas that end up on fewer nodes or zones move again"))
     facts += _labeled("Concurrency", render.concurrency(plan))
     facts += _labeled("Test traffic", map(single_line, plan.probe_load if details else ()))
     facts += _labeled("Rollback", _rollback_limits(plan))
@@ -147,7 +144,7 @@ def _undo(steps: list[Step]) -> str:
             until = f"{' or '.join(methods)}, until {step.approval or step.action.approval}"
             is_reversible = steps[-1].rollback.name == "previous-minor"
             return f"{until}; then downgrade" if is_reversible else until
-        needs_no_rollback = isinstance(step.action, Finalization | MoveEtcdLeader | SpreadReplicas)
+        needs_no_rollback = isinstance(step.action, Finalization | MoveEtcdLeader)
         if _has_impact(step) and not needs_no_rollback:
             methods[ROLLBACK_METHODS.get(step.rollback.name, step.rollback.name)] = None
     return ", then ".join(methods)

@@ -9,7 +9,7 @@ from itertools import zip_longest
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from pawl.core.model.actions import SpreadReplicas
+from pawl.core.model.actions import CheckSpread
 from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
 from pawl.core.model.dates import iso_date
 from pawl.core.model.facts.cluster import ClusterState
@@ -51,9 +51,7 @@ def _comparable(plan: Plan) -> Plan:
     steps = tuple(
         replace(
             s,
-            action=replace(s.action, before=())
-            if isinstance(s.action, SpreadReplicas)
-            else s.action,
+            action=replace(s.action, before=()) if isinstance(s.action, CheckSpread) else s.action,
             slot=s.slot and replace(s.slot, workloads={}, spare=UNSET),
             why="",
             risk="",

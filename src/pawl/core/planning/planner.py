@@ -486,6 +486,7 @@ def _steps(draft: Draft) -> None:
     before = draft.state
     if draft.is_rollback:
         plan_downgrade(draft)
+        plan_spread(draft)
         why = "Verifies that every component runs its previous version."
     else:
         _upgrade(draft)

@@ -1,6 +1,6 @@
-"""Plans the step that spreads replicas again after the last drain."""
+"""Plans the step that checks the spread of replicas after the last drain."""
 
-from pawl.core.model.actions import SpreadReplicas
+from pawl.core.model.actions import CheckSpread
 from pawl.core.planning.draft import Draft
 
 STEP_ID = "verify/spread-replicas"
@@ -16,8 +16,7 @@ def plan_spread(draft: Draft) -> None:
     if is_needed and any(step.action.node for step in draft.steps):
         draft.add(
             STEP_ID,
-            SpreadReplicas(before=before),
+            CheckSpread(before=before),
             phase="verify",
-            why="Spreads the replicas that the drains have gathered on fewer nodes or zones.",
-            disruption="one pod of a workload moves at a time, and only while all are Ready",
+            why="Reports the replicas that the drains have gathered on fewer nodes or zones.",
         )

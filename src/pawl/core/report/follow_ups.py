@@ -67,7 +67,7 @@ def follow_ups(
     tasks += _remaining_workers(plan, events)
     tasks += [
         f"Spread the replicas of {e.name.removeprefix(LOST_SPREAD)}, which run on fewer nodes or "
-        f"in fewer zones than before. pawl did not, because {e.value}."
+        "in fewer zones than before."
         for e in of_type(events, Milestone)
         if e.name.startswith(LOST_SPREAD)
     ]

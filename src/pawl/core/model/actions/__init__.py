@@ -48,7 +48,7 @@ from pawl.core.model.actions.nodes import (
 )
 from pawl.core.model.actions.nodes import NodeAction as NodeAction
 from pawl.core.model.actions.repair import RepairComponent, RepairMachine
-from pawl.core.model.actions.spread import SpreadReplicas
+from pawl.core.model.actions.spread import CheckSpread
 from pawl.core.model.actions.staging import StageBinaries
 
 STAGING_ACTIONS = (StageBinaries, StageImages)
@@ -88,7 +88,7 @@ AnyAction = (
     | UpgradeNode
     | UpgradeControlPlaneNode
     | MaintainNode
-    | SpreadReplicas
+    | CheckSpread
     | UpgradeAddOns
     | SetAddOnImages
     | ApplyCrds

@@ -1,11 +1,11 @@
-"""The action that spreads replicas again after the drains."""
+"""The action that checks the spread of replicas after the drains."""
 
 import msgspec
 
 from pawl.core.model.actions.action import Action
 
 LOST_SPREAD = "lost spread "
-"""The prefix of the milestone of a workload that is less spread than before. Its value is why."""
+"""The prefix of the milestone of a workload that is less spread than before."""
 
 
 class Spread(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -19,9 +19,9 @@ class Spread(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     most: int
 
 
-class SpreadReplicas(Action, frozen=True, kw_only=True, tag="spread-replicas"):
-    """Move pods until each workload is spread as it was `before` the drains."""
+class CheckSpread(Action, frozen=True, kw_only=True, tag="spread-replicas"):
+    """Record the workloads that are less spread than `before` the drains."""
 
-    SECONDS = 15.0
+    SECONDS = 1.0
 
     before: tuple[Spread, ...]
