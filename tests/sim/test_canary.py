@@ -78,7 +78,7 @@ async def test_plan_rollback_and_reports_state_that_the_rollback_is_best_effort(
 async def test_plan_to_the_old_minor_refers_to_rollback() -> None:
     cluster = old_cluster()
     await with_canary(cluster)
-    with pytest.raises(Refused, match=r"PAWL-P005 .*`pawl rollback --to 1.30.0`"):
+    with pytest.raises(Refused, match=r"PAWL-P001 .*`pawl rollback --to 1.30.0`"):
         build_plan(cluster, replace(TARGET, kubernetes="1.30.0"))
 
 

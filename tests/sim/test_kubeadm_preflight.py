@@ -109,7 +109,7 @@ def test_missing_crictl_blocks_only_control_planes_with_cri_o(
         nodes = (replace(node, runtime=runtime) for node in state.nodes)
         state = replace(state, hosts=tuple(hosts), nodes=tuple(nodes))
         findings = checks.run(checks.Facts(state=state, target=FULL_UPGRADE, config=cluster.config))
-        assert [f.is_blocking for f in findings if f.code == "PAWL-H030"] == [blocks]
+        assert [f.is_blocking for f in findings if f.code == "PAWL-H031"] == [blocks]
 
     scenario()
 

@@ -291,8 +291,8 @@ CASES = [
     Case(Code.WORKER_SKIPPED, "status", unreachable_worker, shows("worker-2: could not be read")),
     Case(Code.LOCAL_DATA, "check waive", local_volume),
     Case(Code.INVALID_TARGET, "status", unknown_node, shows("worker-1")),
-    Case(Code.NO_DOWNGRADE, "rollback", older_target, runs(OLD)),
-    Case(Code.NO_DOWNGRADE, "plan", etcd_too_old, runs_etcd("3.5.")),
+    Case(Code.INVALID_TARGET, "rollback", older_target, runs(OLD)),
+    Case(Code.INVALID_TARGET, "plan", etcd_too_old, runs_etcd("3.5.")),
     Case(Code.UNVERIFIED_PLAN, "plan", changed_policy, runs_etcd(NEW_ETCD)),
     Case(Code.UNVERIFIED_PLAN, "run", full_disk_after_approval, runs_etcd(NEW_ETCD), free_disk),
     Case(Code.NO_ROLLBACK, "rollback", completed_upgrade, runs(OLD)),
@@ -411,7 +411,7 @@ async def test_checksum_of_a_release_can_be_listed(
     write_checksum_files(tmp_path / "bin")
     d = await stage(**ONE_SERVER)
     assert await d.pawl(f"artifact import {tmp_path / 'bin'} etcd {NEW_ETCD}") == 0
-    await carry_out(d, documented_command(Code.OTHER_BUILD, "artifact list"))
+    await carry_out(d, documented_command(Code.UNEXPECTED_BINARY, "artifact list"))
     assert hashlib.sha256((tmp_path / "bin" / "etcd").read_bytes()).hexdigest() in d.out
 
 
@@ -428,7 +428,7 @@ OWN_TESTS = {
     (Code.NOTES_UNREAD, "check changelog"),
     (Code.URGENT_NOTE, "check changelog"),
     (Code.ADVISORY_NOTE, "check changelog"),
-    (Code.OTHER_BUILD, "artifact list"),
+    (Code.UNEXPECTED_BINARY, "artifact list"),
     (Code.BEST_EFFORT_ROLLBACK, "rollback"),
 }
 """The commands that the tests above run outside the table."""
@@ -449,11 +449,8 @@ EXCEPTIONS = {
     ),
     # The simulator has no API clients or add-on images for these read-only commands to find.
     (Code.REMOVED_APIS_SERVED, "check scan"): SCAN,
-    (Code.OLD_CLIENT_GO, "check scan"): SCAN,
+    (Code.CLIENT_OUTDATED, "check scan"): SCAN,
     (Code.NO_ADD_ON_PATH, "check inventory"): "unit/check/inventory/test_inventory.py",
-    # The remedy is kubeadm, and only mentions what still works.
-    (Code.RUNTIME_UNSUPPORTED, "check scan"): SCAN,
-    (Code.RUNTIME_UNSUPPORTED, "lint"): "unit/cli/test_command_line.py",
     # If the simulator stops a component, the diagnosis replaces this finding.
     (Code.NEEDS_COMPONENT, "status"): (
         "sim/test_diagnosis.py::test_every_command_begins_with_the_cause_in_15_lines"
@@ -487,7 +484,7 @@ def test_every_command_in_the_catalog_has_a_case() -> None:
         assert f"def {name or 'test_'}" in (ROOT / "tests" / path).read_text()
 
 
-@pytest.mark.parametrize("code", [Code.OLD_CLIENT_GO, Code.NO_ADD_ON_PATH])
+@pytest.mark.parametrize("code", [Code.CLIENT_OUTDATED, Code.NO_ADD_ON_PATH])
 @virtual
 async def test_checks_need_no_more_arguments_than_their_remedies_have(code: Code) -> None:
     d = await stage(**ONE_SERVER)

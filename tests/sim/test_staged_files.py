@@ -93,7 +93,7 @@ async def test_dependency_is_pinned_only_for_the_hosts_that_need_it() -> None:
 async def test_missing_dependency_blocks_the_plan_and_withdrawn_package_warns() -> None:
     cluster = SimCluster(kubeadm=True)
     missing = replace(KUBELET, missing_dependencies=("conntrack",))
-    with pytest.raises(Refused, match=r"PAWL-H043.*conntrack"):
+    with pytest.raises(Refused, match=r"PAWL-H031.*conntrack"):
         make_plan(cluster.state(), TARGET, cluster.config, binaries=[missing])
     saved = replace(KUBELET, version="1.36.0", hosts=("worker-1",), withdrawn=True)
     plan = make_plan(cluster.state(), TARGET, cluster.config, binaries=[saved])

@@ -30,7 +30,7 @@ def test_plan_announces_downtime_and_run_completes(target: Target, outages: int)
         plan = build_plan(cluster, target)
         assert plan.api_outages == outages
         assert sum("the API is down" in step.disruption for step in plan.steps) == outages
-        assert "PAWL-E008" in {f.code for f in plan.findings}
+        assert "PAWL-E009" in {f.code for f in plan.findings}
         result = await run_plan(cluster, plan)
         assert (result.outcome, cluster.world.violations) == ("done", []), result.why
         assert versions(cluster)["kubelet"] == {"1.37.0"}

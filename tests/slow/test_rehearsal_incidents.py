@@ -110,7 +110,7 @@ def test_1_34_0_restarts_statefulsets_in_the_upgrade_and_in_the_rollback(prepare
     assert result.verdict is Verdict.FAILED
     assert [stage.restarted for stage in result.stages if stage.restarted] == [STATEFUL_SETS] * 2
     assert "statefulset-controller deletes 2 pods" in message(result, "R003")
-    assert "spec.SessionAffinity" in message(result, "R012", "Service")
+    assert "spec.SessionAffinity" in message(result, "R011", "Service")
     assert not result.failed_rollbacks
     assert result.snapshot_revision > 1
     assert "kube-apiserver --encryption-provider-config" in result.replaced_flags
@@ -180,9 +180,9 @@ def test_1_36_no_longer_creates_a_network_policy_with_host_bits(prepare: Prepare
     policy = ("/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies", named("lan", spec=spec))
     result = run(prepare(Source(version="1.34.3", extra=(policy,)), "1.34.3", "1.36.0"))
 
-    assert [each[1:] for each in problems(result)] == [("R005", "NetworkPolicy shop/lan")]
+    assert [each[1:] for each in problems(result)] == [("R004", "NetworkPolicy shop/lan")]
     assert "be created (HTTP status 422, spec.ingress[].from[].ipBlock.cidr)" in message(
-        result, "R005"
+        result, "R004"
     )
     assert b"198.18.0.5" not in msgspec.json.encode(result)
 

@@ -65,10 +65,12 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
     def findings(self) -> list[Finding]:
         """Return the problems that first appear in this stage."""
         missing = self._missing_objects() | dict.fromkeys(self._lost_endpoints(), True)
+        rejected = self._rejections()
+        is_warning = missing | rejected
         found = [
             *self._unlistable(),
             *self._restarts(),
-            *self._rejections(),
+            *rejected,
             *self._startup_webhooks(),
             *self._lost_permissions(),
             *missing,
@@ -84,7 +86,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
                 code,
                 subject,
                 f"{problem} after {self.stage}",
-                warn=code in warning_codes or missing.get((code, subject, problem), False),
+                warn=code in warning_codes or is_warning.get((code, subject, problem), False),
             )
             for code, subject, problem in found
         ]
@@ -158,7 +160,8 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
             if (control := self.control.probes.get(probe)) is not None:
                 yield *probe, outcome, (control, self.before.probes.get(probe, control))
 
-    def _rejections(self) -> Iterator[_Problem]:
+    def _rejections(self) -> dict[_Problem, bool]:
+        """Return each rejection, and whether it is only a warning, because no pod is affected."""
         groups: dict[tuple[str, str, str], list[str]] = defaultdict(list)
         for action, subject, outcome, earlier in self._new_outcomes():
             if not outcome.status or any(
@@ -167,12 +170,12 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
                 continue
             # An invalid field must be fixed in each object, so the result must name all of them.
             groups[action, outcome.cause, subject if outcome.fields else ""].append(subject)
+        problems = {}
         for (action, reason, _), subjects in groups.items():
-            subject = abbreviate(subjects, 10)
-            if action == "pod":
-                yield Code.PODS_REJECTED, subject, f"can no longer create pods ({reason})"
-            else:
-                yield Code.OBJECT_REJECTED, subject, f"can no longer be {action}d ({reason})"
+            lost = "create pods" if action == "pod" else f"be {action}d"
+            problem = f"can no longer {lost} ({reason})"
+            problems[Code.OBJECT_REJECTED, abbreviate(subjects, 10), problem] = action != "pod"
+        return problems
 
     def _startup_webhooks(self) -> Iterator[_Problem]:
         calls = self.after.startup_calls - self.control.webhook_calls - self.before.startup_calls
@@ -295,7 +298,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
                 warned[subject.partition(" ")[0], path].add(subject.partition(" ")[2])
         for (kind, path), names in sorted(warned.items()):
             problem = f"causes a new API warning{f' about {path}' if path else ''}"
-            yield Code.NEW_API_WARNING, f"{kind} {abbreviate(sorted(names))}", problem
+            yield Code.OBJECTS_CHANGED, f"{kind} {abbreviate(sorted(names))}", problem
 
 
 def changed_fields(old: Any, new: Any, path: str = "") -> Iterator[str]:

@@ -12,18 +12,16 @@ from pawl.rehearsal.inputs import Inputs
 from pawl.rehearsal.objects import is_generated, lost_fields
 
 _BACK_UP = "Save the manifests and delete the objects. Create them again after the rollback."
-_REJECTED = (
-    Code.OLD_VERSION_FAILS,
-    "Change the named fields or policy so that the old version accepts the object.",
-)
 _BLOCKERS: dict[str, tuple[Code, str]] = {
     Code.COMPONENT_EXITS: (
         Code.OLD_VERSION_FAILS,
         "Fix the other findings, and replace the settings that need the new version.",
     ),
     Code.OBJECTS_UNLISTABLE: (Code.ROLLBACK_LOSES_DATA, _BACK_UP),
-    Code.PODS_REJECTED: _REJECTED,
-    Code.OBJECT_REJECTED: _REJECTED,
+    Code.OBJECT_REJECTED: (
+        Code.OLD_VERSION_FAILS,
+        "Change the named fields or policy so that the old version accepts the object.",
+    ),
 }
 """The code and remedy that replace those of a finding that blocks a rollback."""
 

@@ -106,7 +106,7 @@ class SimGroup:
         )
         for component in self.components:
             host.install(component, self.installs or self.version)
-        if has_downgrade_flag(host.current.get("etcd", "")):  # The template follows PAWL-E042.
+        if has_downgrade_flag(host.current.get("etcd", "")):  # The template follows PAWL-E012.
             host.flags["etcd"] = (DOWNGRADE_FLAG,)
         world.hosts[host.name], self.revisions[host.name] = host, self.revision
         if old is None:

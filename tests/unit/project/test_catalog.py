@@ -80,4 +80,4 @@ def test_only_workload_findings_whose_risk_an_owner_can_accept_are_waivable() ->
 
 def test_entry_lists_the_commands_in_its_remedies() -> None:
     assert Code.EPOCH_INVALID.commands == ("pawl run",)
-    assert Code.SWAP_ON.commands == ()
+    assert Code.KUBELET_WOULD_FAIL.commands == ()

@@ -176,12 +176,12 @@ INVALID = Outcome(422, frozenset({"spec.a"}))
     ("action", "before", "after", "codes"),
     [
         ("pod", Outcome(), Outcome(403), ["R004"]),
-        ("create", Outcome(), INVALID, ["R005"]),
-        ("update", INVALID, Outcome(422, frozenset({"spec.a", "spec.b"})), ["R005"]),
+        ("create", Outcome(), INVALID, ["R004"]),
+        ("update", INVALID, Outcome(422, frozenset({"spec.a", "spec.b"})), ["R004"]),
         ("update", INVALID, INVALID, []),
         ("update", INVALID, Outcome(), []),
         ("create", None, INVALID, []),
-        ("create", Outcome(), Outcome(warnings=frozenset({""})), ["R012"]),
+        ("create", Outcome(), Outcome(warnings=frozenset({""})), ["R011"]),
     ],
 )
 def test_only_new_rejections_are_reported(

@@ -24,7 +24,7 @@ async def require_no_etcd_users(cluster: Cluster, plan: Plan, state: ClusterStat
     if users := await cluster.etcd.users():
         raise Refused(
             [
-                f"{Code.NO_DOWNGRADE} etcd has the users {single_line(abbreviate(users))}, and "
+                f"{Code.INVALID_TARGET} etcd has the users {single_line(abbreviate(users))}, and "
                 "supports a downgrade to 3.4 only without users. Run `etcdctl user delete NAME` "
                 "for each, and repeat this command. You can add them again afterward."
             ]

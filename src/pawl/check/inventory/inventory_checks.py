@@ -78,7 +78,7 @@ def _addons(
             continue
         if addon.retired:
             yield Finding(
-                code=Code.ADD_ON_RETIRED,
+                code=Code.ADD_ON_UNSUPPORTED,
                 severity=Severity.WARNING,
                 subject=client.ref,
                 about=client.about,
@@ -286,7 +286,7 @@ def _roles(
                         removed_resources.add(f"{resource}.{group}")
         if removed_resources:
             yield Finding(
-                code=Code.RBAC_REMOVED_API,
+                code=Code.CLIENT_OUTDATED,
                 severity=Severity.INFO,
                 subject=client.ref,
                 about=client.about,
@@ -304,7 +304,7 @@ def _libraries(api_clients: Sequence[Client], path: Sequence[str]) -> Iterator[F
         behind = target[1] - minor_sort_key(client.client_minor)[1]
         if behind > MAX_CLIENT_GO_LAG:
             yield Finding(
-                code=Code.OLD_CLIENT_GO,
+                code=Code.CLIENT_OUTDATED,
                 severity=Severity.INFO,
                 subject=client.ref,
                 about=client.about,
@@ -345,7 +345,7 @@ def _requested(
             else ""
         )
         yield Finding(
-            code=Code.UNIDENTIFIED_CLIENT,
+            code=Code.DEPRECATED_API_CALL,
             severity=Severity.WARNING if gone else Severity.INFO,
             subject=api,
             message=f"an API server received requests for {api}, {status}; the metric does not "

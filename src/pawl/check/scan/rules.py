@@ -21,8 +21,13 @@ SCAN_ONLY_RULES = {
 
 RULES = {**LINT_RULES, **SCAN_ONLY_RULES}
 
-CODES = {rule: Code[rule.upper().replace("-", "_")] for rule in RULES}
-"""Maps each scan rule to the finding of the same name, under which a plan reports it."""
+_SHARED_CODES = {
+    "api-off-by-default": Code.API_DEPRECATED,
+    "addon-api-removed": Code.API_DEPRECATED,
+    "field-required": Code.FIELD_REMOVED,
+}
+CODES = {rule: _SHARED_CODES.get(rule) or Code[rule.upper().replace("-", "_")] for rule in RULES}
+"""Maps each scan rule to the finding under which a plan reports it. Most have the rule's name."""
 
 KUBEADM_CONFIG = "live/kube-system/ConfigMap/kubeadm-config"
 KUBEADM_MIGRATION_REMEDY = (

@@ -74,7 +74,7 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
                 t"the old binary might not be able to read all stored data. Run `pawl rollback "
                 t"--to {target}`, which checks that first."
             ),
-            Code.NO_DOWNGRADE,
+            Code.INVALID_TARGET,
         )
         return
     if joining.is_stacked(draft):

@@ -169,7 +169,7 @@ def _nodes(draft: Draft, release: Version, *, is_serving: bool) -> None:
         draft.refuse(
             f"Node {abbreviate(unknown)} does not match any host in pawl.yaml, so its kubelet "
             f"cannot be rolled back. {unknown_host_remedy(draft.config)}",
-            Code.NODE_HOST_UNKNOWN,
+            Code.HOST_UNKNOWN,
         )
     # A NotReady worker stalls DaemonSet rollouts and other drains, and its rollback may repair it.
     failed = {w.node for w in workers_of(draft.state) if is_serving and w.is_dead and w.problem}

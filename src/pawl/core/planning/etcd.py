@@ -433,7 +433,7 @@ def undo_downgrade(draft: Draft) -> None:
 def _downgrade(draft: Draft, target: Version, highest: Version) -> None:
     """Plan an online etcd downgrade by one minor version, or refuse if etcd does not support it."""
     if blocker := etcd.downgrade_blocker(highest.minor_line, target):
-        draft.refuse(blocker, Code.NO_DOWNGRADE)
+        draft.refuse(blocker, Code.INVALID_TARGET)
         return
     state = draft.state
     todo = _members_not_at(state, target)
@@ -470,5 +470,5 @@ def _require_downgrade_flag(draft: Draft, host: str) -> None:
     draft.refuse(
         f"etcd 3.4 needs {flag} to read the data of 3.5, and pawl cannot set it on {host}. "
         f"{remedy}, then plan again. etcd 3.5 ignores that setting.",
-        Code.NO_DOWNGRADE,
+        Code.INVALID_TARGET,
     )

@@ -87,7 +87,7 @@ def with_api_downtime(plan: Plan, state: ClusterState, config: Config) -> Plan:
     findings = tuple(
         f
         for f in plan.findings
-        if total or f.code not in (Code.SINGLE_API_SERVER, Code.ETCD_SINGLE_MEMBER)
+        if total or f.code not in (Code.SINGLE_API_SERVER, Code.ETCD_TOO_SMALL)
     )
     return replace(
         plan,

@@ -36,7 +36,7 @@ def refuses_downgrade(draft: Draft) -> bool:
     release = draft.target.etcd
     if not (release and needs_downgrade(draft.state, Version.parse(release))):
         return False
-    draft.refuse(f"{membership.NO_DOWNGRADE} Pass `--etcd keep`.", Code.NO_DOWNGRADE)
+    draft.refuse(f"{membership.NO_DOWNGRADE} Pass `--etcd keep`.", Code.INVALID_TARGET)
     return True
 
 

@@ -30,8 +30,6 @@ OUTAGES = (
 """The codes of findings that report an outage on one machine. A finding earlier in this list can be
 the cause of any later one."""
 _LOGIN_FAILURES = (Code.HOST_UNREACHABLE, Code.STATE_UNREAD, Code.CONFIG_UNREAD)
-_BROKEN_FILES = (Code.FILE_MISSING, Code.FILE_INVALID)
-"""A missing or invalid file is also reported as unreadable."""
 
 
 def root_causes(
@@ -52,7 +50,8 @@ def root_causes(
         # An API server that is not ready is also missing from the load balancer.
         remaining = [f for f in remaining if f.code != Code.TOO_FEW_API_SERVERS]
     remaining = _merge_confirmations(remaining)
-    broken_files = {(f.about.host, f.about.name) for f in remaining if f.code in _BROKEN_FILES}
+    # A missing or invalid file is also reported as unreadable.
+    broken_files = {(f.about.host, f.about.name) for f in remaining if f.code == Code.FILE_MISSING}
     remaining = [
         f
         for f in remaining

@@ -304,13 +304,13 @@ def test_client_has_owner_chart_library_and_crds() -> None:
 def test_findings_describe_the_breakage_and_the_remedy() -> None:
     found = build()
     assert codes(found, "web/operator")["PAWL-A007"] is Severity.BLOCKER
-    assert codes(found, "web/operator")["PAWL-A009"] is Severity.INFO
+    assert codes(found, "web/operator")["PAWL-A008"] is Severity.INFO
     assert codes(found, "Helm release web/op") == {"PAWL-A005": Severity.WARNING}
     assert codes(found, "cert-manager")["PAWL-A002"] is Severity.WARNING
-    assert codes(found, "ingress-nginx")["PAWL-A004"] is Severity.WARNING
+    assert codes(found, "ingress-nginx")["PAWL-A002"] is Severity.WARNING
     assert codes(found, "ConfigMap kube-system/coredns") == {"PAWL-A006": Severity.WARNING}
     assert codes(found, "web/helper") == {"PAWL-A008": Severity.INFO}
-    assert codes(found, "horizontalpodautoscalers") == {"PAWL-A010": Severity.WARNING}
+    assert codes(found, "horizontalpodautoscalers") == {"PAWL-A007": Severity.WARNING}
     (chart,) = [f for f in found.findings if f.code == "PAWL-A005"]
     assert "excludes 1.37" in chart.message
     assert found.exit_code == 2
@@ -322,7 +322,7 @@ def test_call_by_a_shared_service_account_is_one_finding() -> None:
     """Regression test: each workload got its own finding, hundreds of them for "default"."""
     more = [workload("web", f"x{n}", "example/x:1.0.0", service_account="operator") for n in "abc"]
     found = build(facts=msgspec.structs.replace(FACTS, workloads=(*FACTS.workloads, *more)))
-    (call,) = [f for f in found.findings if f.code == "PAWL-A007"]
+    (call,) = [f for f in found.findings if f.code == "PAWL-A007" and f.is_blocking]
     assert call.subject == "ServiceAccount web/operator"
     assert "used by Deployment web/operator, Deployment web/xa, Deployment web/xb and 1 more" in (
         call.message
@@ -344,7 +344,7 @@ def test_plan_findings_cover_add_ons_and_charts_with_one_unknown_per_client() ->
         workloads=(*FACTS.workloads, workload("x", "flannel", "flannel/flannel:v0.27.0")),
     )
     planned = inventory.plan_findings(build(facts=facts))
-    assert {f.code for f in planned} == {"PAWL-A002", "PAWL-A003", "PAWL-A004", "PAWL-A005",
+    assert {f.code for f in planned} == {"PAWL-A002", "PAWL-A003", "PAWL-A005",
                                          "PAWL-A006"}  # fmt: skip
     (unknown,) = [f for f in planned if "flannel" in f.subject]
     assert (unknown.minor, unknown.message.split(":")[0]) == ("1.35", "hop 1.34 to 1.37")

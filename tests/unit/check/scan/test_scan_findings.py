@@ -32,7 +32,7 @@ from pawl.check.scan.facts import (
 )
 from pawl.check.scan.objects import LAST_APPLIED, epoch_seconds
 from pawl.check.scan.rules import CODES, RULES, SCAN_ONLY_RULES, plan_findings
-from pawl.core.model.findings import Severity
+from pawl.core.model.findings import Code, Severity
 from pawl.core.model.kube.api_objects import HookRulePart
 from pawl.core.release_data.store import default_release_data
 from support.paths import ROOT
@@ -479,7 +479,9 @@ def test_stuck_deletion_is_reported(
 def test_every_rule_has_a_code() -> None:
     assert CODES.keys() == RULES.keys()
     assert SCAN_ONLY_RULES.keys() <= CODES.keys()
-    assert len(set(CODES.values())) == len(CODES)
+    assert {code for code in Code if code.startswith("PAWL-S0")} - {*CODES.values()} == {
+        Code.SCAN_UNREAD
+    }
 
 
 def test_every_rule_and_code_is_documented() -> None:

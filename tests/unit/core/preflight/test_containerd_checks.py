@@ -53,7 +53,7 @@ def test_old_runtime_is_reported_with_a_remedy_that_removes_the_finding(
 
 def test_requested_version_is_checked_instead_of_the_installed_one() -> None:
     downgrade = replace(UPGRADE, containerd="1.7.28")
-    assert codes(running("2.2.0"), downgrade) == {("PAWL-U008", False), ("PAWL-H042", False)}
+    assert codes(running("2.2.0"), downgrade) == {("PAWL-U008", False), ("PAWL-H040", False)}
 
 
 def test_runtime_that_pawl_cannot_upgrade_still_blocks() -> None:

@@ -144,7 +144,7 @@ CASES: list[tuple[str, Severity, HostUse | None, Callable[[], ClusterState], Tar
     ("U009", B, config_of_kubelet(("maxPods", "10")), hosts(cgroup_version=1), TARGET, "1.35"),
     ("U009", W, config_of_kubelet(("failCgroupV1", "false")), hosts(cgroup_version=1), TARGET,
      ""),
-    ("U010", W, proxy(mode="nftables"), hosts(kernel="5.10.0-30-amd64"), TARGET, "1.31"),
+    ("U014", W, proxy(mode="nftables"), hosts(kernel="5.10.0-30-amd64"), TARGET, "1.31"),
     ("U014", W, None, nodes(kernel="4.18.0-553.el8_10.x86_64"), Target(kubernetes="1.32.0"),
      "1.32"),
     ("U014", W, None, nodes(kernel="4.19.0-27-amd64"), TARGET, "1.34"),
@@ -333,7 +333,7 @@ def test_scan_locates_a_file_whose_name_ends_like_a_line_number() -> None:
     assert (result.path, result.line, result.name) == ("hosts/worker-1/a:7", 0, "worker-1")
 
 
-@pytest.mark.parametrize(("mode", "code"), [("ipvs", "PAWL-U015"), ("nftables", "PAWL-U010")])
+@pytest.mark.parametrize(("mode", "code"), [("ipvs", "PAWL-U015"), ("nftables", "PAWL-U014")])
 def test_mode_of_a_kube_proxy_daemonset_is_checked(mode: str, code: str) -> None:
     daemon = replace(proxy(mode=mode), host="DaemonSet kube-system/kube-proxy")
     assert {f.code for f in found(None, hosts(kernel="5.10.0"), proxies=(daemon,))} == {code}

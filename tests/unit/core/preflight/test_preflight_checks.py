@@ -209,15 +209,15 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ),
     ("H052", B, cluster_with(etcd_access=False, members=()), replace(TARGET, etcd="")),
     ("E001", B, member(healthy=False), TARGET),
-    ("E002", B, member(version=None), TARGET),
+    ("E001", B, member(version=None), TARGET),
     ("E003", B, member(alarms=("NOSPACE",)), TARGET),
     ("E003", B, member(alarms=("CORRUPT",)), TARGET),
     ("E004", B, member(learner=True), TARGET),
     ("E005", B, member(leader=True), TARGET),
     ("E005", B, member(term=9), TARGET),
-    ("E006", B, member(raft_index=9000, applied_index=1), TARGET),
+    ("E005", B, member(raft_index=9000, applied_index=1), TARGET),
     ("E007", B, member(db_size=2_000_000_000), TARGET),
-    ("E008", W, sized(members=2), TARGET),
+    ("E009", W, sized(members=2), TARGET),
     ("E025", W, sized(etcd="3.5.9"), replace(TARGET, etcd="")),
     (
         "E028",
@@ -226,20 +226,20 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
         TARGET,
     ),
     (
-        "E029",
+        "E028",
         B,
         with_component("etcd-1", "etcd", settings=EtcdSettings(error="it is missing")),
         TARGET,
     ),
     (
-        "E030",
+        "E028",
         B,
         with_component("etcd-1", "etcd", pod=True, settings=EtcdSettings(given=(NAME,))),
         TARGET,
     ),
-    ("E031", B, host("etcd-1", etcd_data="", installed=(MOVED_ETCD,)), TARGET),
+    ("E028", B, host("etcd-1", etcd_data="", installed=(MOVED_ETCD,)), TARGET),
     ("E009", W, sized(members=1), TARGET),
-    ("E010", W, sized(etcd="3.5.25"), TARGET),
+    ("E011", W, sized(etcd="3.5.25"), TARGET),
     ("E011", B, sized(), replace(TARGET, etcd="3.6.4")),
     ("E012", B, with_component("etcd-1", "etcd", flags=("--enable-v2=true",)), TARGET),
     (
@@ -268,15 +268,14 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
         ),
         replace(TARGET, etcd=""),
     ),
-    ("E042", W, member(version="3.5.33"), Target(etcd="3.4.45")),
+    ("E012", W, member(version="3.5.33"), Target(etcd="3.4.45")),
     ("E013", B, member(downgrade_target="3.4.0"), Target(kubernetes="1.37.0")),
     ("E014", B, sized(), TARGET),
-    ("E015", B, two_clusters, TARGET),
-    ("E016", B, member(host="stranger"), TARGET),
-    ("E018", W, sized(members=4), TARGET),
-    ("E019", W, lambda: stopped_mid_upgrade("etcd", "etcd-2", ("3.5.33", "3.6.14")), TARGET),
+    ("N017", B, two_clusters, TARGET),
+    ("N009", B, member(host="stranger"), TARGET),
+    ("C008", W, lambda: stopped_mid_upgrade("etcd", "etcd-2", ("3.5.33", "3.6.14")), TARGET),
     ("E020", B, member(version="3.3.27"), TARGET),
-    ("E023", W, member(version="3.6.14"), Target(kubernetes="1.37.0")),
+    ("E020", W, member(version="3.6.14"), Target(kubernetes="1.37.0")),
     ("G007", B, sized(members=1), ETCD_REPLACE),
     ("C001", B, server(ready=False), TARGET),
     ("C002", B, drained, TARGET),
@@ -300,7 +299,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
         lambda: stopped_mid_upgrade("kube-apiserver", "cp-1", ("1.36.0", "1.37.0")),
         TARGET,
     ),
-    ("C009", W, cluster_with(balancer=()), TARGET),
+    ("C028", W, cluster_with(balancer=()), TARGET),
     ("C010", B, sized(), TARGET),
     (
         "C011",
@@ -329,24 +328,24 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("C028", W, sized(), TARGET),
     ("C014", W, with_component("cp-1", "kubectl", selected_version="1.34.0"), TARGET),
     (
-        "C015",
+        "C005",
         W,
         with_component("cp-1", "kube-apiserver", flags=("--runtime-config=api/alpha=true",)),
         TARGET,
     ),
     (
-        "C015",
+        "C005",
         W,
         with_component("cp-1", "kube-apiserver", flags=("--feature-gates=A=true,AllAlpha=true",)),
         TARGET,
     ),
     ("C017", W, host("worker-1", api_server_urls={"kubelet": "https://198.18.0.4:6443"}), TARGET),
-    ("C018", W, cluster, TARGET),
+    ("C017", W, cluster, TARGET),
     ("H014", B, host("cp-1", missing={"/etc/kubernetes/admin.conf": "kubeadm"}), TARGET),
     ("H014", B, host("cp-1", missing={"/pki/sa.key": "kube-apiserver"}), Target(etcd="3.6.14")),
-    ("C019", B, pods_in("isulad://2.1.5"), TARGET),
+    ("H051", B, pods_in("isulad://2.1.5"), TARGET),
     ("C020", B, with_stray_manifest, TARGET),
-    ("C021", B, with_component("cp-1", "kube-apiserver", read_only_flags=True), TARGET),
+    ("H051", B, with_component("cp-1", "kube-apiserver", read_only_flags=True), TARGET),
     (
         "H001",
         B,
@@ -363,10 +362,10 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
         ),
         TARGET,
     ),
-    ("H020", B, startup_problem("invalid"), TARGET),
+    ("H014", B, startup_problem("invalid"), TARGET),
     ("H021", B, host("worker-1", kubelet_identity=KubeletIdentity(node_name="other")), TARGET),
-    ("H022", B, startup_problem("swap"), TARGET),
-    ("H022", W, startup_problem("swap"), replace(TARGET, only=("etcd",))),
+    ("H021", B, startup_problem("swap"), TARGET),
+    ("H021", W, startup_problem("swap"), replace(TARGET, only=("etcd",))),
     ("H023", B, startup_problem("checkpoint"), TARGET),
     ("H024", B, startup_problem("manifest", "kube-apiserver"), TARGET),
     (
@@ -389,7 +388,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ),
     ("H004", B, host("etcd-1", disk_free={"/": 1_000_000}), TARGET),
     ("H005", B, host("cp-1", clock_offset=-4.0), TARGET),
-    ("H006", W, host("cp-1", clock_offset=None), TARGET),
+    ("H005", W, host("cp-1", clock_offset=None), TARGET),
     ("H007", W, with_component("etcd-1", "etcd", selected_version="3.6.14"), TARGET),
     ("H010", W, host("worker-1", epoch=3_000_000_000), TARGET),
     ("H017", W, with_component("cp-1", "kube-scheduler", pod=True, flags=("--v=4",)), TARGET),
@@ -399,7 +398,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H031", B, host("worker-1", missing_tools=("flock",)), TARGET),
     ("H032", B, lambda: cluster(kubernetes="1.23.17"), TARGET),
     ("H033", W, cluster_with(add_ons=(FROZEN_PROXY,)), TARGET),
-    ("H030", W, host("worker-1", missing_tools=("crictl",)), TARGET),
+    ("H031", W, host("worker-1", missing_tools=("crictl",)), TARGET),
     ("C022", INFO, cluster_with(add_ons=(NEWER_COREDNS,)), TARGET),
     ("H060", B, host("worker-1", boot_problems=(MASKED,)), TARGET),
     ("H061", B, host("worker-1", awaits_reboot=None), Target(reboot="if-required")),
@@ -410,13 +409,12 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H015", W, host("worker-1", awaits_reboot=True), TARGET),
     ("H009", B, with_component("etcd-1", "etcd", state="failed"), TARGET),
     ("H011", B, with_component("etcd-1", "etcd", binary_sha256="f" * 64), TARGET),
-    ("H012", W, with_component("etcd-1", "etcd", binary_sha256="f" * 64), TARGET),
+    ("H007", W, with_component("etcd-1", "etcd", binary_sha256="f" * 64), TARGET),
     ("N001", B, node(ready=False), TARGET),
     ("N001", W, node(ready=False), replace(TARGET, only=("etcd",))),
-    ("N002", INFO, node(unschedulable=True, cordoned_by="kubectl"), TARGET),
-    ("N003", W, node(unschedulable=True, cordoned_by="pawl:r1", ready=False), TARGET),
-    ("N004", W, node(conditions=("DiskPressure",)), TARGET),
-    ("N005", B, node(kubelet=None), TARGET),
+    ("C008", W, node(unschedulable=True, cordoned_by="pawl:r1", ready=False), TARGET),
+    ("N001", W, node(conditions=("DiskPressure",)), TARGET),
+    ("N001", B, node(kubelet=None), TARGET),
     ("N007", W, sized(workers=1), TARGET),
     ("N007", W, only_one_untainted, TARGET),
     ("N008", W, cluster, TARGET),
@@ -465,9 +463,9 @@ def found(code: str, state: ClusterState, target: Target) -> dict[str, Severity]
     conf = config(state)
     if code == "E014":
         conf = replace(conf, backup=BackupConfig())
-    if code in ("H030", "H033"):
+    if code in ("H031", "H033"):
         conf = replace(conf, layout=LayoutConfig(kind="kubeadm"))
-    if code == "C018":
+    if code == "C017" and not any(h.api_server_urls for h in state.hosts):
         conf = replace(conf, api=replace(conf.api, endpoint="https://198.18.0.4:6443"))
     if code == "C028":
         conf = replace(conf, load_balancer=LoadBalancerConfig(kind="health", health_check="tcp"))
@@ -494,7 +492,7 @@ def found(code: str, state: ClusterState, target: Target) -> dict[str, Severity]
         target=target,
         config=conf,
         complaints=complaints,
-        binaries=(released,) if code == "H012" else (),
+        binaries=(released,) if code == "H007" else (),
         evidence=evidence,
     )
     return {f.code: f.severity for f in checks.run(facts)}
@@ -530,7 +528,7 @@ def test_custom_build_is_reported_on_mixed_architecture_hosts() -> None:
     ]
     facts = Facts(state=state, target=TARGET, config=config(state), binaries=rows)
     codes = {f.code for f in checks.run(facts)}
-    assert codes & {"PAWL-H011", "PAWL-H012"} == {"PAWL-H012"}
+    assert codes & {"PAWL-H011", "PAWL-H007"} == {"PAWL-H007"}
 
 
 @pytest.mark.parametrize(("version", "first"), [("3.5.33", True), ("3.6.14", False)])
@@ -557,7 +555,7 @@ def test_control_plane_kubelet_may_use_the_local_api_server() -> None:
 
 def test_static_pods_may_run_in_containerd_and_in_cri_o() -> None:
     for runtime in ("containerd://2.1.4", "cri-o://1.34.2", "docker://28.5.1"):
-        assert "PAWL-C019" not in found("C019", pods_in(runtime)(), TARGET)
+        assert "PAWL-H051" not in found("H051", pods_in(runtime)(), TARGET)
 
 
 @pytest.mark.parametrize(
@@ -584,7 +582,7 @@ def test_flags_that_no_step_writes_may_contain_any_value() -> None:
     single, patch = replace(TARGET, two_step=False), replace(TARGET, kubernetes="1.36.9")
     quoted = with_component("cp-1", "kube-apiserver", flags=("--a=b c",))()
     for state, target in ((odd, single), (odd, patch), (kubelet, TARGET), (quoted, TARGET)):
-        assert "PAWL-C021" not in found("C021", state, target)
+        assert "PAWL-H051" not in found("H051", state, target)
 
 
 def test_healthy_cluster_has_no_findings() -> None:
@@ -684,12 +682,11 @@ def test_every_code_has_a_test_case() -> None:
     assert {f"PAWL-{c}" for c, *_ in CASES if c[0] != "G"} == {
         c for c in Code if c.startswith(("PAWL-E", "PAWL-C", "PAWL-H", "PAWL-N", "PAWL-W0"))
     } - {
-        *("PAWL-H043", "PAWL-H044"),  # tests/sim/test_staged_files.py
+        "PAWL-H044",  # tests/sim/test_staged_files.py
         "PAWL-E043",  # test_etcd_clusters.py
         "PAWL-C029",  # only in rollback plans: tests/sim/test_canary.py
-        "PAWL-N017",  # tests/security/test_api_workers.py
         "PAWL-N016",  # tests/sim/test_changing_workers.py
-        *("PAWL-H040", "PAWL-H041", "PAWL-H042", "PAWL-H045"),  # test_containerd_checks.py
+        *("PAWL-H040", "PAWL-H041", "PAWL-H045"),  # test_containerd_checks.py
         "PAWL-E033",  # tests/sim/test_default_etcd.py
         "PAWL-H070",  # tests/sim/test_installer_settings.py
         "PAWL-C040",  # tests/sim/test_object_changes.py
@@ -729,7 +726,7 @@ def test_old_staged_version_does_not_indicate_an_interrupted_upgrade() -> None:
 @pytest.mark.parametrize(
     ("component", "host", "versions", "failure", "interruption"),
     [
-        ("etcd", "etcd-3", ("3.5.33", "3.6.14"), "PAWL-E001", "PAWL-E019"),
+        ("etcd", "etcd-3", ("3.5.33", "3.6.14"), "PAWL-E001", "PAWL-C008"),
         ("kube-apiserver", "cp-1", ("1.36.0", "1.37.0"), "PAWL-C001", "PAWL-C008"),
     ],
 )

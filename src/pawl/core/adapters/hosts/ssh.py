@@ -310,7 +310,7 @@ class SshHosts:
         self, host: str, etcd: EtcdSettings, etcdutl_checksums: Collection[str]
     ) -> bool:
         if not (etcd.snap_dir and etcd.wal_dir):
-            return False  # PAWL-E029 or PAWL-E030 reports the unknown data directory.
+            return False  # PAWL-E028 reports the unknown data directory.
         argv = v2_store.command(posixpath.join(self._layout.root, "etcd"), etcdutl_checksums, etcd)
         return v2_store.reports_data(await self.run(host, argv, seconds=self._timeouts.stage), etcd)
 

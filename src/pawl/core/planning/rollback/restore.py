@@ -218,7 +218,7 @@ def members_of(
     if unknown := [m.name for m in listed if state.host(m.host) is None]:
         raise Refused(
             [
-                f"{Code.NO_RESTORE} etcd member {name} runs on no host in pawl.yaml. {_ADD_HOST} "
+                f"{Code.NO_ROLLBACK} etcd member {name} runs on no host in pawl.yaml. {_ADD_HOST} "
                 "If it is permanently gone, remove the member with `etcdctl member remove`."
                 for name in unknown
             ]
@@ -253,7 +253,7 @@ def _member(
     if problem:
         raise Refused(
             [
-                f"{Code.NO_RESTORE} pawl cannot restore etcd on {host}: {problem}. Correct the "
+                f"{Code.NO_ROLLBACK} pawl cannot restore etcd on {host}: {problem}. Correct the "
                 "member's settings, or restore it manually with `etcdutl snapshot restore`."
             ]
         )

@@ -36,7 +36,7 @@ def readiness_check(facts: Facts) -> Iterator[Finding]:
     known = {"tcp": "checks only the TCP connection", "none": "has no health check"}
     checks = known.get(balancer.health_check, f"checks {balancer.health_check}")
     yield finding(
-        Code.NO_READYZ_CHECK,
+        Code.BALANCER_MISSES_STOP,
         "load balancer",
         f"{checks}, so it cannot detect an API server's shutdown delay. At each API server "
         f"restart, {graceful_stop.missed_shutdown_impact(balancer)}. Clients that do not retry "

@@ -53,7 +53,7 @@ def containerd_upgrade(facts: Facts) -> Iterator[Finding]:
         if Version.parse(installed.version) > Version.parse(target.containerd):
             message = f"is downgraded from {installed.version} to {target.containerd}."
             remedy = "To keep it, pass a newer version or select other nodes with --pool."
-            yield finding(Code.CONTAINERD_DOWNGRADE, subject, message, remedy)
+            yield finding(Code.RUNTIME_SKIPPED, subject, message, remedy)
 
 
 @check(Exempt.NEW_VERSION)

@@ -77,9 +77,11 @@ def balanced(facts: Facts) -> Iterator[Finding]:
     if not state.balancer:
         if len(servers) > 1 and facts.config.load_balancer is None:
             yield finding(
-                Code.NO_LOAD_BALANCER,
+                Code.BALANCER_MISSES_STOP,
                 "control plane",
                 f"has {len(servers)} API servers, but no load balancer is configured.",
+                "Set load_balancer in pawl.yaml, so that servers are drained before they stop. Use "
+                "`kind: health` for a load balancer that only polls /readyz.",
             )
         return
     serving = [
@@ -202,10 +204,11 @@ def alpha(facts: Facts) -> Iterator[Finding]:
         enabled += [g for g in gates if "AllAlpha=" in g and parse_bool(g.partition("=")[2])]
         if enabled:
             yield finding(
-                Code.ALPHA_WITH_EMULATION,
+                Code.NO_EMULATION,
                 f"API server {a.host}",
                 f"enables {', '.join(enabled)}, which Kubernetes does not support together with "
-                "--emulated-version.",
+                "--emulated-version, so a rollback is best effort.",
+                "Disable the alpha features until the upgrade is finalized, or accept the risk.",
                 where=facts.flags_at(a.host, "kube-apiserver"),
             )
 
@@ -227,10 +230,12 @@ def writable(facts: Facts) -> Iterator[Finding]:
         adds_flag = emulates and component == "kube-apiserver"
         if installed.read_only_flags and (adds_flag or flags.emulated_minor(installed.flags)):
             yield finding(
-                Code.FLAGS_UNEDITABLE,
+                Code.UNKNOWN_INSTALLATION,
                 f"{component} on {host}",
                 "is started by a script or from a file that is not valid UTF-8, so pawl cannot "
                 f"set {flags.EMULATED_VERSION}.",
+                "Make ExecStart run the binary directly and save the file as UTF-8, or use "
+                "--single-step, which changes no flags but has no safe rollback.",
                 where=facts.flags_at(host, component),
             )
 
@@ -317,7 +322,7 @@ def direct(facts: Facts) -> Iterator[Finding]:
         if server != host.name:
             file = flags.value_of(host.component("kubelet").flags, "--kubeconfig")
             yield finding(
-                Code.DIRECT_KUBELET,
+                Code.BALANCER_BYPASSED,
                 f"kubelet on {host.name}",
                 f"connects directly to the API server on {server}. While that server restarts, no "
                 f"pods can start on {host.name}, and the node may become NotReady.",
@@ -326,10 +331,11 @@ def direct(facts: Facts) -> Iterator[Finding]:
     address = host_and_port(facts.config.api.endpoint)[0]
     if endpoint_host := servers.get(address, facts.config.endpoint_host):
         yield finding(
-            Code.DIRECT_CLIENTS,
+            Code.BALANCER_BYPASSED,
             "api.endpoint",
             f"points directly at the API server on {endpoint_host}, so its clients fail while "
             "that server restarts.",
+            "Put a load balancer in front of the API servers, or announce the downtime.",
         )
 
 
@@ -349,10 +355,11 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
             and stacked.static_pods_of(node.host, facts.state)
         ):
             yield finding(
-                Code.RUNTIME_UNSUPPORTED,
+                Code.UNKNOWN_INSTALLATION,
                 f"node {node.name}",
                 f"runs its static pods in {node.runtime.replace('://', ' ')}. pawl can inspect "
                 "images only in containerd, CRI-O and Docker, so it could not verify new images.",
+                "Upgrade etcd and the control plane with `kubeadm upgrade`.",
             )
 
 

@@ -15,7 +15,7 @@ from pawl.core.model.version import Version, minor_of
 from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.release_data.etcd_rules import RemovedEtcdFlag
 from pawl.core.release_data.known_problems import fixed_release, known_problems
-from pawl.core.rules import etcd, health, interrupted, quorum
+from pawl.core.rules import etcd, health, interrupted
 from pawl.core.rules.etcd import MAX_LAG_ENTRIES
 
 MAX_QUOTA_RATIO = 0.8
@@ -40,10 +40,11 @@ def members_up(facts: Facts) -> Iterator[Finding]:
         found = health.assess(facts.state, m.host, "etcd")
         if interrupted.is_member_interrupted(m, facts.state, facts.target):
             yield finding(
-                Code.ETCD_INTERRUPTED,
+                Code.COMPONENT_INTERRUPTED,
                 _subject(m),
                 "was left stopped by an interrupted upgrade step.",
                 interrupted.RESUMED_BY_PLAN,
+                warn=True,
             )
         elif not found.is_reliable:
             it = facts.state.installed(m.host, "etcd")
@@ -59,7 +60,7 @@ def members_up(facts: Facts) -> Iterator[Finding]:
             yield finding(Code.ETCD_MEMBER_DOWN, _subject(m), message, "Remove the stale member.")
         elif m.version is None:
             yield finding(
-                Code.ETCD_VERSION_UNKNOWN,
+                Code.ETCD_MEMBER_DOWN,
                 _subject(m),
                 "is healthy, but its version could not be read.",
                 f"Check that {m.client_url} accepts the configured client certificate.",
@@ -95,7 +96,7 @@ def agreed(facts: Facts) -> Iterator[Finding]:
     terms = {m.term for m in voters if m.term}
     if len(leaders) != 1 or len(terms) > 1:
         yield finding(
-            Code.ETCD_NO_LEADER,
+            Code.ETCD_NOT_IN_SYNC,
             "etcd",
             f"has no single agreed leader (leader {', '.join(leaders) or 'none'}, terms "
             f"{sorted(terms)}).",
@@ -103,9 +104,10 @@ def agreed(facts: Facts) -> Iterator[Finding]:
     clusters = sorted({m.cluster_id for m in voters if m.cluster_id})
     if len(clusters) > 1:
         yield finding(
-            Code.ETCD_CLUSTER_MISMATCH,
+            Code.WRONG_HOST,
             "etcd",
             f"members report different cluster IDs: {', '.join(clusters)}.",
+            "Correct pawl.yaml, which lists endpoints of different etcd clusters.",
         )
 
 
@@ -120,9 +122,10 @@ def caught_up(facts: Facts) -> Iterator[Finding]:
     for m in facts.state.voters:
         if m.healthy and latest_index - m.applied_index > limit:
             yield finding(
-                Code.ETCD_LAG,
+                Code.ETCD_NOT_IN_SYNC,
                 _subject(m),
                 f"is {latest_index - m.applied_index} entries behind the leader (limit {limit}).",
+                "Wait until the member has caught up. If it does not, check its disk.",
             )
 
 
@@ -155,25 +158,17 @@ def size(facts: Facts) -> Iterator[Finding]:
     static = any(facts.state.installed(m.host, "etcd").pod for m in facts.state.voters)
     if voters == 2 and (facts.touches_etcd or (static and facts.drains_nodes)):
         yield finding(
-            Code.ETCD_TWO_MEMBERS,
+            Code.ETCD_TOO_SMALL,
             "etcd",
             "has two members and needs both for quorum. The Kubernetes API is down while either "
             "member restarts; workloads keep running.",
+            "Announce the downtime, or add a third member first to avoid it.",
         )
-    elif not facts.touches_etcd:
-        return
-    elif voters == 1:
+    elif voters == 1 and facts.touches_etcd:
         yield finding(
-            Code.ETCD_SINGLE_MEMBER,
+            Code.ETCD_TOO_SMALL,
             "etcd",
             "has a single member, so each restart causes about 25 s of API downtime.",
-        )
-    elif voters and voters % 2 == 0:
-        yield finding(
-            Code.ETCD_EVEN_MEMBERS,
-            "etcd",
-            f"has {voters} members, which tolerate no more failures than {voters - 1} members "
-            f"(quorum {quorum.size(voters)}).",
         )
 
 
@@ -187,10 +182,11 @@ def mixed(facts: Facts) -> Iterator[Finding]:
     if len(minors) > 1 and not facts.touches_etcd:
         newest = fixed_release("etcd", max(v for e in facts.state.members if (v := _version(e))))
         yield finding(
-            Code.ETCD_MIXED_VERSIONS,
+            Code.ETCD_SKEW,
             "etcd",
             f"members run {minors[0]} and {minors[-1]}, and this plan does not upgrade them.",
             f"To upgrade all members to the same release, pass `--etcd {newest}`.",
+            warn=True,
         )
 
 
@@ -208,7 +204,7 @@ def releases(facts: Facts) -> Iterator[Finding]:
     for row in known_problems("etcd", target):
         if row.never_target:
             yield finding(
-                Code.ETCD_TARGET_BUG,
+                Code.ETCD_BUG,
                 f"etcd {target}",
                 f"{row.fault} ({row.source}).",
                 f"Use etcd {fixed_release('etcd', target)} or a later patch release.",
@@ -218,10 +214,11 @@ def releases(facts: Facts) -> Iterator[Finding]:
         for row in known_problems("etcd", version):
             if row.as_source and version.minor_line <= target.minor_line and version != target:
                 yield finding(
-                    Code.ETCD_RUNNING_BUG,
+                    Code.ETCD_BUG,
                     f"etcd {version}",
                     f"{row.fault} ({row.source}).",
                     f"{row.as_source[0].upper()}{row.as_source[1:]}.",
+                    warn=True,
                 )
     minors = {v.minor_line for v in running.values()}
     if minors and max(minors) - min(minors) > 1:
@@ -316,17 +313,19 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
         restarts = facts.touches_etcd or _restarts_with_kubelet(facts, installed)
         if settings.error is not None:
             yield finding(
-                Code.ETCD_CONFIG_UNREAD,
+                Code.ETCD_WOULD_FAIL,
                 f"etcd on {host.name}",
                 f"uses --config-file, but {settings.error}. Its data directory is unknown.",
+                "Restore the configuration file, or correct --config-file.",
                 warn=not restarts,
             )
         elif installed.pod and installed.settings and settings.given and not settings.snap_dir:
             yield finding(
-                Code.ETCD_DATA_IN_POD,
+                Code.ETCD_WOULD_FAIL,
                 f"etcd on {host.name}",
                 "has its data directory outside any hostPath volume. Recreating the pod would "
                 "delete the member's data.",
+                "Mount a hostPath volume at --data-dir, and copy the data there.",
                 warn=not restarts,
                 where=facts.flags_at(host.name, "etcd"),
             )
@@ -338,10 +337,11 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
             settings = replace(settings, given=(*written, *installed.fixed_settings))
         if names := sorted({s.name for s in settings.conflicts}):
             yield finding(
-                Code.ETCD_SETTING_CONFLICT,
+                Code.ETCD_WOULD_FAIL,
                 f"etcd on {host.name}",
                 f"would get {', '.join(names)} both as a flag and as an ETCD_* variable at its "
                 "next start. etcd exits when a setting is given both ways.",
+                "Define each of these settings in one place only.",
                 warn=not restarts,
                 where=f"{host.name}:{settings.conflicts[0].where}",
             )
@@ -358,10 +358,11 @@ def data_directory(facts: Facts) -> Iterator[Finding]:
         )
         if member and member.healthy and directory and host.etcd_data == "":
             yield finding(
-                Code.ETCD_DATA_MISSING,
+                Code.ETCD_WOULD_FAIL,
                 f"etcd on {host.name}",
                 f"is running, but {directory} does not exist. After a restart the member would "
                 "not find its data.",
+                "Set its data directory to the one that the running process uses.",
                 warn=not in_place and not _restarts_with_kubelet(facts, host.component("etcd")),
             )
 
@@ -426,10 +427,10 @@ def known_hosts(facts: Facts) -> Iterator[Finding]:
     for m in facts.state.members:
         if facts.state.host(m.host) is None:
             yield finding(
-                Code.ETCD_HOST_UNKNOWN,
+                Code.HOST_UNKNOWN,
                 _subject(m),
                 f"({m.client_url}) does not match any host in pawl.yaml.",
                 suggestion(t"If its machine is gone, run `etcdctl member remove {m.member_id}`.")
                 if facts.config.has_joining_members
-                else None,
+                else "Add the host with the role etcd, or remove the member.",
             )

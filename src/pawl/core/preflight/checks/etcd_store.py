@@ -60,7 +60,7 @@ def downgrade_flag_warnings(state: ClusterState, target: str) -> Iterator[Findin
     groups = (machines.group_of(state, m.host) for m in newer)
     for name in sorted({group.name if group else "" for group in groups}):
         yield finding(
-            Code.ETCD_DOWNGRADE_FLAG,
+            Code.ETCD_FLAG_REJECTED,
             f"group {name}" if name else "etcd",
             f"needs {DOWNGRADE_FLAG} to run etcd {target} on the data of 3.5.",
             "Before the run, make the template pass this flag to etcd 3.4. etcd 3.5 rejects it, "
@@ -68,4 +68,5 @@ def downgrade_flag_warnings(state: ClusterState, target: str) -> Iterator[Findin
             if name
             else "pawl adds the flag, and removes it in the next upgrade to 3.5. If another tool "
             "manages etcd's settings, make the same change there.",
+            warn=True,
         )

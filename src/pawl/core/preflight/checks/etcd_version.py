@@ -62,7 +62,7 @@ def outdated_etcd(facts: Facts) -> Iterator[Finding]:
             "later."
         )
         needed = max(needed, default)
-    if not facts.touches_etcd:  # otherwise E010 and E011 report the bugs
+    if not facts.touches_etcd:  # otherwise PAWL-E011 reports the bugs
         problems += [
             f"Known bug: {row.fault} ({row.source})." for row in known_problems("etcd", final)
         ]

@@ -95,7 +95,8 @@ def clocks(facts: Facts) -> Iterator[Finding]:
         if not host.reachable:
             continue
         if host.clock_offset is None:
-            yield finding(Code.CLOCK_UNREAD, f"host {host.name}", "did not report its time.")
+            message, remedy = "did not report its time.", "Check its clock, and plan again."
+            yield finding(Code.CLOCK_OFFSET, f"host {host.name}", message, remedy, warn=True)
         elif abs(host.clock_offset) > limit:
             yield finding(
                 Code.CLOCK_OFFSET,
@@ -130,7 +131,7 @@ def selected_versions(facts: Facts) -> Iterator[Finding]:
         chosen = state.installed(name, component).selected_version
         if chosen and chosen != version:
             yield finding(
-                Code.OTHER_VERSION_SELECTED,
+                Code.UNEXPECTED_BINARY,
                 f"{component} on {name}",
                 f"runs {version}, but would start as {chosen}.",
             )
@@ -171,10 +172,11 @@ def running_binaries(facts: Facts) -> Iterator[Finding]:
             subject = f"{component} on {host.name}"
             if installed_checksums(facts.binaries, install):
                 yield finding(
-                    Code.OTHER_BUILD,
+                    Code.UNEXPECTED_BINARY,
                     subject,
                     f"reports version {version}, but its SHA-256 is {running[:12]}…, while the "
                     f"release that this plan installs has {expected[:12]}…",
+                    "Find out where this build came from. The plan does not replace it.",
                 )
             else:
                 yield finding(

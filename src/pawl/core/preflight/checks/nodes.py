@@ -21,10 +21,11 @@ def ready(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
         if interrupted.is_node_interrupted(n, facts.state):
             yield finding(
-                Code.NODE_INTERRUPTED,
+                Code.COMPONENT_INTERRUPTED,
                 f"node {n.name}",
                 "is in the middle of an upgrade (cordoned by pawl, or new and not Ready).",
                 interrupted.RESUMED_BY_PLAN,
+                warn=True,
             )
         elif not n.ready:
             yield finding(
@@ -47,22 +48,17 @@ def skipped_workers(facts: Facts) -> Iterator[Finding]:
 
 
 @check(Exempt.SYMPTOM)
-def cordoned(facts: Facts) -> Iterator[Finding]:
-    for n in facts.state.nodes:
-        if n.unschedulable and not interrupted.is_node_interrupted(n, facts.state):
-            yield finding(
-                Code.NODE_CORDONED,
-                f"node {n.name}",
-                f"is cordoned{f' by {n.cordoned_by}' if n.cordoned_by else ''}, not by pawl.",
-            )
-
-
-@check(Exempt.SYMPTOM)
 def pressure(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
         conditions = [c for c in n.conditions if c in (*PRESSURE, "NetworkUnavailable")]
         if conditions:
-            yield finding(Code.NODE_PRESSURE, f"node {n.name}", f"reports {', '.join(conditions)}.")
+            yield finding(
+                Code.NODE_NOT_READY,
+                f"node {n.name}",
+                f"reports {', '.join(conditions)}.",
+                "Resolve the condition before evicted pods are scheduled on this node.",
+                warn=True,
+            )
 
 
 @check(Exempt.SYMPTOM)
@@ -72,7 +68,10 @@ def versions(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
         if not n.kubelet and not interrupted.is_node_interrupted(n, facts.state):
             yield finding(
-                Code.NODE_VERSION_UNKNOWN, f"node {n.name}", "does not report its kubelet version."
+                Code.NODE_NOT_READY,
+                f"node {n.name}",
+                "does not report its kubelet version.",
+                "Check that its kubelet reports to the API server.",
             )
 
 
@@ -123,7 +122,7 @@ def known_hosts(facts: Facts) -> Iterator[Finding]:
         node = facts.state.node(name)
         if facts.state.host((node.host if node else "") or name) is None:
             yield finding(
-                Code.NODE_HOST_UNKNOWN,
+                Code.HOST_UNKNOWN,
                 f"node {name}",
                 "does not match any host in pawl.yaml, so its kubelet cannot be upgraded.",
                 unknown_host_remedy(facts.config),

@@ -17,10 +17,11 @@ def package_availability(facts: Facts) -> Iterator[Finding]:
         setting = "containerd_packages" if row.component == CONTAINERD else "packages"
         if row.missing_dependencies:
             yield finding(
-                Code.DEPENDENCY_MISSING,
+                Code.TOOL_MISSING,
                 subject,
                 f"has package dependencies that are missing on {hosts}, and that pawl cannot "
                 f"install from artifacts.{setting}: {', '.join(row.missing_dependencies)}.",
+                "Install them with apt or dnf, then plan again.",
             )
         if row.withdrawn:
             yield finding(

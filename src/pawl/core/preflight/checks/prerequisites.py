@@ -56,9 +56,10 @@ def runtime_client(facts: Facts) -> Iterator[Finding]:
         static_pods = bool(stacked.static_pods_of(host.name, facts.state))
         effect = "inspect its static pods" if static_pods else "pull images on it in advance"
         yield finding(
-            Code.CRICTL_MISSING,
+            Code.TOOL_MISSING,
             f"host {host.name}",
             f"has no crictl, and ctr cannot query its runtime, so pawl cannot {effect}.",
+            "Install crictl (the cri-tools package).",
             warn=not static_pods or node.runtime.startswith("containerd:"),
         )
 

@@ -201,10 +201,11 @@ def kernels(facts: Facts) -> Iterator[Finding]:
                 continue
             if where := _enabled_at(use, component, row.requirement):
                 yield finding(
-                    Code.KERNEL_LACKS_FEATURE,
+                    Code.KERNEL_TOO_OLD,
                     Subject("kernel", host.kernel if host else "", host=name),
                     f"is older than {row.value}, which {component} requires for an enabled feature "
                     f"({row.requirement}).",
+                    "Upgrade the kernel, or disable the feature.",
                     minor=row.minor,
                     where=where,
                 )

@@ -147,7 +147,7 @@ def files(facts: Facts) -> Iterator[Finding]:
             elif problem.warning:
                 effect = problem.warning
             yield finding(
-                Code.FILE_MISSING if problem.kind == "missing" else Code.FILE_INVALID,
+                Code.FILE_MISSING,
                 Subject(name=problem.path, host=host.name),
                 f"{problem.detail}, so {effect}.",
                 remedy,
@@ -182,7 +182,7 @@ def node_names(facts: Facts) -> Iterator[Finding]:
         else:
             continue
         yield finding(
-            Code.NODE_NAME_CHANGED,
+            Code.KUBELET_WOULD_FAIL,
             f"kubelet on {host.name}",
             message,
             remedy,
@@ -241,7 +241,7 @@ def host_requirements(facts: Facts) -> Iterator[Finding]:
         uses_own_driver = runtimes.get(host.name, "").startswith("containerd://1.")
         for problem in host.startup_problems:
             if problem.kind == "swap":
-                code = Code.SWAP_ON
+                code = Code.KUBELET_WOULD_FAIL
                 remedy = (
                     "Run `swapoff -a` and remove swap from /etc/fstab, or set failSwapOn: false in "
                     "the kubelet configuration and remove any --fail-swap-on flag."

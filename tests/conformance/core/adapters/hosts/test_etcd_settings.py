@@ -125,8 +125,8 @@ async def test_unreadable_config_file_blocks_only_an_etcd_restart(tmp_path: Path
     settings = await unit(tmp_path, "/usr/bin/etcd", "ETCD_CONFIG_FILE=/absent.yml\n")
     assert settings.data_dir == ""
     assert not findings(checks.quota, settings)
-    assert findings(checks.setting_sources, settings) == ["PAWL-E029 warning"]
-    assert findings(checks.setting_sources, settings, to="3.7.1") == ["PAWL-E029 blocker"]
+    assert findings(checks.setting_sources, settings) == ["PAWL-E028 warning"]
+    assert findings(checks.setting_sources, settings, to="3.7.1") == ["PAWL-E028 blocker"]
 
 
 async def test_static_pod_with_missing_config_file_blocks_a_kubelet_upgrade(tmp_path: Path) -> None:
@@ -136,7 +136,7 @@ async def test_static_pod_with_missing_config_file_blocks_a_kubelet_upgrade(tmp_
     state = edits.installed(cluster(members=1), "etcd-1", "etcd", pod=True, settings=settings)
     target, host = Target(kubernetes="1.37.0"), state.host("etcd-1")
     (found,) = checks.setting_sources(Facts(state, target, config(state)))
-    assert (found.code, found.is_blocking) == ("PAWL-E029", True)
+    assert (found.code, found.is_blocking) == ("PAWL-E028", True)
     assert host is not None
     assert restart_blockers(host, state, target, config(state)) == (found,)
 

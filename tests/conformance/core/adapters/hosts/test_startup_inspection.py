@@ -256,16 +256,16 @@ BLOCKED: dict[str, tuple[str, str, Change]] = {
         "kubelet.crt",
         lambda m: m.write("pki/kubelet.key", m.ca.key),
     ),
-    "kubeconfig is not YAML": ("H020", "kubelet.conf", lambda m: m.write("kubelet.conf", "a: [")),
-    "kubeconfig is zeroed": ("H020", "is empty", lambda m: m.write("kubelet.conf", "\0" * 99)),
-    "configuration is empty": ("H020", "config.yaml", lambda m: m.write("config.yaml", "")),
-    "certificate is empty": ("H020", "current.pem", lambda m: m.rotated.write_text("")),
+    "kubeconfig is not YAML": ("H014", "kubelet.conf", lambda m: m.write("kubelet.conf", "a: [")),
+    "kubeconfig is zeroed": ("H014", "is empty", lambda m: m.write("kubelet.conf", "\0" * 99)),
+    "configuration is empty": ("H014", "config.yaml", lambda m: m.write("config.yaml", "")),
+    "certificate is empty": ("H014", "current.pem", lambda m: m.rotated.write_text("")),
     "key is truncated": (
-        "H020",
+        "H014",
         "current.pem",
         lambda m: m.rotated.write_text(m.client().both[:-60]),
     ),
-    "mounted file is not YAML": ("H020", "secret.yaml", lambda m: m.write("pki/secret.yaml", "{a")),
+    "mounted file is not YAML": ("H014", "secret.yaml", lambda m: m.write("pki/secret.yaml", "{a")),
     "hostname changed": ("H021", "hostname", lambda m: setattr(m, "hostname", "other")),
     "override changed": ("H021", "extra.env", lambda m: m.flags("--hostname-override=other")),
     "certificate of another node": (
@@ -273,14 +273,14 @@ BLOCKED: dict[str, tuple[str, str, Change]] = {
         "node-2",
         lambda m: m.rotated.write_text(m.client(node="node-2").both),
     ),
-    "swap": ("H022", "config.yaml", lambda m: m.swap_on()),
+    "swap": ("H021", "config.yaml", lambda m: m.swap_on()),
     "swap forbidden by a drop-in": (
-        "H022",
+        "H021",
         "20-local.conf",
         lambda m: (m.swap_on(), m.configure(failSwapOn=False), drop_in(m, failSwapOn=True)),
     ),
     "swap forbidden by a flag": (
-        "H022",
+        "H021",
         "extra.env",
         lambda m: (m.swap_on(), m.configure(failSwapOn=False), m.flags("--fail-swap-on")),
     ),
@@ -373,7 +373,7 @@ def test_key_of_another_certificate_is_a_blocker(machine: Machine) -> None:
     machine.embed(machine.client(), key=machine.client().key)
     machine.write("pki/server.key", machine.ca.key)
     found = machine.findings()
-    assert [f.code for f in found if "does not match" in f.message] == ["PAWL-H020"] * 2
+    assert [f.code for f in found if "does not match" in f.message] == ["PAWL-H014"] * 2
 
 
 def test_missing_tools_cause_no_finding(machine: Machine) -> None:
@@ -411,10 +411,10 @@ def test_stopped_component_is_never_kept_from_starting(machine: Machine) -> None
     machine.swap_on()
     state = machine.state()
     (host,) = state.hosts
-    assert "PAWL-H022" in {f.code for f in startup.restart_blockers(host, state, UPGRADE, CONFIG)}
+    assert "PAWL-H021" in {f.code for f in startup.restart_blockers(host, state, UPGRADE, CONFIG)}
     stopped = replace(host, installed=(Installed(component="kubelet", state="down"),))
     found = startup.restart_blockers(stopped, state, UPGRADE, CONFIG)
-    assert "PAWL-H022" not in {f.code for f in found}
+    assert "PAWL-H021" not in {f.code for f in found}
 
 
 def test_audit_log_is_located_through_the_mounts(machine: Machine) -> None:

@@ -132,7 +132,7 @@ def facts_of(
     elif not runtime.queried and component in placed:
         facts["running_version"] = facts.get(
             "selected_version", ""
-        )  # the manifest is the only evidence (PAWL-H030)
+        )  # the manifest is the only evidence (PAWL-H031)
     if component in placed:
         facts["state"] = "up" if running or not runtime.queried else "starting"
         facts["restarts"] = _restarts(found, placed[component])
