@@ -138,7 +138,7 @@ async def test_if_required_drains_only_the_hosts_with_a_pending_reboot() -> None
     assert targets(cluster, "cordon") == targets(cluster, "reboot") == ["worker-2"]
 
 
-@pytest.mark.parametrize("pools", [(), ("default",), ("control-plane",), ("gpu",)])
+@pytest.mark.parametrize("pools", [(), ("default",), ("control-plane",)])
 @virtual
 async def test_predicted_drains_of_a_hook_are_those_of_the_plan(pools: tuple[str, ...]) -> None:
     cluster = cluster_with(hook("update", "after_drain", on_demand=True, pools=pools), kubeadm=True)

@@ -309,7 +309,7 @@ async def test_upgrade_offers_a_rehearsal_only_if_there_is_a_choice(
 @pytest.mark.parametrize(
     ("is_required", "result", "code", "remedy"),
     [
-        (False, FAILED_ROLLBACK, 2, "To upgrade anyway"),
+        (False, FAILED_ROLLBACK, 2, ACCEPT_FAILURE),
         (False, INCONCLUSIVE, 3, "To upgrade anyway"),
         (True, FAILED_ROLLBACK, 2, ACCEPT_FAILURE),
     ],
@@ -338,7 +338,7 @@ async def test_policy_blocks_approval_and_start_until_this_plan_has_passed() -> 
     for result in (None, INCONCLUSIVE, FAILED_ROLLBACK, INCONCLUSIVE):
         if result:
             store(cluster.journal, upgrade, result)
-        with pytest.raises(Refused, match="require_rehearsal"):
+        with pytest.raises(Refused, match="rehearsal"):
             approve(session, upgrade, by="ana")
         await run(session, upgrade, wait=False)
         assert cluster.journal.runs() == ()
@@ -369,6 +369,21 @@ async def test_failed_rehearsal_is_accepted_with_a_reason_until_the_next_rehears
     store(cluster.journal, upgrade, FAILED_ROLLBACK)
     with pytest.raises(Refused, match=ACCEPT_FAILURE):
         approve_as_ana()
+
+
+@virtual
+async def test_failed_rehearsal_stops_later_plans_without_the_policy() -> None:
+    cluster = clusters.fast_cluster()
+    session = cluster.session()
+    first = await plan(session, UPGRADE)
+    store(cluster.journal, first, FAILED_ROLLBACK)
+    accepted, fixed = await plan(session, UPGRADE), await plan(session, UPGRADE)
+    for each in (first, accepted, fixed):
+        with pytest.raises(Refused, match=ACCEPT_FAILURE):
+            approve(session, each, by="ana")
+    assert approve(session, accepted, ACCEPT_FAILURE, "plan", by="ana", why="it is unused")
+    store(cluster.journal, fixed, PASSED)
+    assert approve(session, fixed, by="ana")
 
 
 @virtual

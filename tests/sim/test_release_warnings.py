@@ -82,9 +82,8 @@ async def test_known_problems_do_not_block_a_rollback(run: str, expected: list[s
 
 
 @virtual
-async def test_etcd_bug_blocks_an_upgrade_but_not_a_downgrade() -> None:
+async def test_etcd_bug_blocks_an_upgrade_and_a_downgrade() -> None:
     target = Target(etcd="3.6.5")
-    with pytest.raises(Refused, match=r"PAWL-E011.*Use etcd 3\.6\.11"):
-        build_plan(SimCluster(etcd_version="3.6.4"), target)
-    downgrade = build_plan(SimCluster(etcd_version="3.6.14"), target)
-    assert [f.code for f in downgrade.findings if f.subject == "etcd 3.6.5"] == ["PAWL-E011"]
+    for running in ("3.6.4", "3.6.14"):
+        with pytest.raises(Refused, match=r"PAWL-E011.*Use etcd 3\.6\.11"):
+            build_plan(SimCluster(etcd_version=running), target)

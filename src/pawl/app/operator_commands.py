@@ -9,7 +9,7 @@ from itertools import dropwhile
 from pawl.app.runs.launch import has_live_runner
 from pawl.app.runs.selection import load_plan, require_same_cluster, require_unfinished
 from pawl.core.decision.approvals import approval_names, plans_since_last_run, stopped_for_approval
-from pawl.core.decision.rehearsal_policy import rehearsal_blocker
+from pawl.core.decision.rehearsal_policy import has_failed_rehearsal, rehearsal_blocker
 from pawl.core.engine.run_journal import APPROVALS, expired_approvals, read_run_state
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.events import (
@@ -22,7 +22,7 @@ from pawl.core.model.events import (
     Resumed,
 )
 from pawl.core.model.plan import Plan
-from pawl.core.model.rehearsal import ACCEPT_FAILURE, Verdict
+from pawl.core.model.rehearsal import ACCEPT_FAILURE
 from pawl.core.model.run_state import APPLICATION_HEALTH, ENDED, GATES, RunState
 from pawl.core.scheduling.scheduling import OVERRIDE_APPROVAL
 lazy from pawl.app.cluster import Cluster
@@ -45,14 +45,14 @@ def approve(
 
     Raises:
         PawlError: The plan has no approval with one of the names. Nothing is approved.
-        Refused: The policy requires a rehearsal that the plan has not passed.
+        Refused: The plan has failed its rehearsal, or lacks one that the policy requires.
     """
     if isinstance(plan, str):
         plan = load_plan(cluster.journal, plan)
     require_same_cluster(plan, cluster.config.cluster)
     names, known = names or ("plan",), approval_names(plan)
     view = read_run_state(cluster.journal, APPROVALS)
-    if (rehearsal := view.rehearsals.get(plan.digest)) and rehearsal.verdict is Verdict.FAILED:
+    if has_failed_rehearsal(plan, view):
         known = (*known, ACCEPT_FAILURE)
     for name in names:
         if name not in known:

@@ -173,6 +173,9 @@ async def test_stale_names_are_reported_before_any_change() -> None:
     assert await drill.pawl(f"plan --to {NEW}") == await drill.pawl("config check") == 0
     assert "N013" not in drill.out
     locations = with_stale_names(drill)
+    assert await drill.pawl(f"plan --to {NEW}") == 2
+    for pools in ("hooks[[]0].pools", "policy.limits.pools.stroage"):
+        assert await drill.pawl(f"check waive PAWL-N013 {pools} --reason empty") == 0
     assert await drill.pawl(f"plan --to {NEW} --out plan.json") == 0
     assert "no pool `workers`, so the hook ceph never runs" in " ".join(drill.out.split())
     findings = json.loads((drill.workstation() / "plan.json").read_text())["findings"]

@@ -3,12 +3,13 @@
 from contextlib import suppress
 
 from pawl.app.reporting.report import recent_runs
+from pawl.core.decision.rehearsal_policy import FAILED_REHEARSAL
 from pawl.core.engine import run_records
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.engine.run_journal import APPROVALS, read_run_state
 from pawl.core.model.dates import iso_date
 from pawl.core.model.errors import PawlError
-from pawl.core.model.findings import Code, Finding, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plan import Plan
 from pawl.core.model.rehearsal import Verdict
 from pawl.core.planning.plan_releases import installed_releases
@@ -37,5 +38,6 @@ async def earlier_attempts(cluster: ClusterPorts, plan: Plan) -> list[Finding]:
             for first in [f for f in blockers if f.is_blocking][:1]:
                 cause = f"{first.code} {first.subject}: {first.message}"
                 message = f"failed its rehearsal on {iso_date(latest.at)}. {cause}"
-                found.append(finding(Code.RELEASE_FAILED_BEFORE, subject, message))
+                about = Subject(name=subject, part=FAILED_REHEARSAL)
+                found.append(finding(Code.RELEASE_FAILED_BEFORE, about, message))
     return found

@@ -113,7 +113,7 @@ class Annotations:
             )
             if (
                 node
-                and node.value is not None
+                and node.value not in (None, "unconfined")
                 and not has_replacement
                 and minor_sort_key(row.minor) <= self._target_key
             ):

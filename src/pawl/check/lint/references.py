@@ -93,11 +93,13 @@ class UnmatchedResources(NamedTuple):
         first: The index of the first affected rule.
         matches_nothing: Whether the rules match nothing else, so that the webhook or policy is
             never invoked.
+        bypassed: The `rows` whose resource is still served in another version.
     """
 
     rows: tuple[Api, ...]
     first: int
     matches_nothing: bool
+    bypassed: tuple[Api, ...]
 
     def describe(self, subject: str, target: str) -> str:
         """Return the message that explains which resources the admission webhook or policy named
@@ -131,8 +133,8 @@ def unmatched_resources(rules: Sequence[Rule], versions: Versions) -> UnmatchedR
     matches_nothing = not still_matched and all(
         m and {*r[0]} <= groups for r, m in zip(rules, matches_per_rule, strict=True)
     )
+    served = _served(versions.resources, versions)
     if not matches_nothing:
-        served = _served(versions.resources, versions)
         lost = {resource for rule in rules for resource in _resources(rule)} & (
             served - still_matched
         )
@@ -143,6 +145,7 @@ def unmatched_resources(rules: Sequence[Rule], versions: Versions) -> UnmatchedR
         tuple(rows),
         next(n for n, m in enumerate(matches_per_rule) if rows[0] in m),
         matches_nothing,
+        tuple(row for row in rows if row.resource in served),
     )
 
 

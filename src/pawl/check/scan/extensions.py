@@ -95,11 +95,13 @@ def check_admission_webhook(
     stale_rules = unmatched_resources(
         [(r.groups, r.versions, r.resources) for r in fact.rules], verdicts.checker.versions
     )
-    if stale_rules and any(
-        verdicts.is_removed_by_upgrade(row.api_version, row.resource) for row in stale_rules.rows
-    ):
+    rows = stale_rules.rows if stale_rules else ()
+    removed = [row for row in rows if verdicts.is_removed_by_upgrade(row.api_version, row.resource)]
+    if stale_rules and removed:
         message = stale_rules.describe(f"webhook {fact.name}", verdicts.target)
-        yield _finding("webhook-rule-removed", Severity.WARNING, *subject, message, fact.owner)
+        is_bypassed = any(row in stale_rules.bypassed for row in removed)
+        severity = Severity.BLOCKER if is_bypassed else Severity.WARNING
+        yield _finding("webhook-rule-removed", severity, *subject, message, fact.owner)
     yield from _check_ca_expiry(
         fact.ca_expires, now, warning_days, *subject, f"webhook {fact.name}", fact.fails_closed
     )

@@ -206,7 +206,12 @@ def grade_full_object_finding(finding: LintFinding, verdicts: ApiVerdicts) -> Li
     graded as stale.
     """
     if not verdicts.is_already_effective(finding.minor):
-        return msgspec.structs.replace(finding, line=0, grade="proven", fixable=False)
+        # A manifest does not show whether its annotation still protects a pod. A live object does.
+        ends_protection = finding.code == "annotation-ignored" and verdicts.running
+        severity = Severity.BLOCKER if ends_protection else finding.severity
+        return msgspec.structs.replace(
+            finding, line=0, severity=severity, grade="proven", fixable=False
+        )
     return msgspec.structs.replace(
         finding,
         line=0,

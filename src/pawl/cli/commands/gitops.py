@@ -115,8 +115,8 @@ async def apply(
     reapply
         Apply the merge even if its run was aborted or rolled back, or the cluster is now newer.
     accept_rehearsal
-        Continue even if the rehearsal that `policy.require_rehearsal` requires fails. The value is
-        the reason, which is recorded in the journal.
+        Continue even if a required rehearsal fails. The value is the reason, which is recorded in
+        the journal.
     """
     async with wiring.open_session(config_of(environment)) as session:
         apply = partial(

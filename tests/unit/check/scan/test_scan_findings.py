@@ -359,6 +359,18 @@ def test_helm_release_blocks_but_its_hooks_only_warn() -> None:
     assert found(*SERVED, release(hooks=(LINTED,))) == [("api-removed", W, "proven")]
 
 
+@pytest.mark.parametrize(("running", "expected"), [("1.26", [B]), ("1.27", []), ("", [W])])
+def test_annotation_blocks_the_upgrade_that_ends_its_effect(
+    running: str, expected: list[Severity]
+) -> None:
+    annotation = LintFinding(
+        code="annotation-ignored", severity=W, path="live/a/Deployment/x", line=3,
+        api_version="apps/v1", kind="Deployment", name="x", message="ignored", minor="1.27",
+    )  # fmt: skip
+    severities = found(RunningVersion(minor=running), LintedObjects(findings=(annotation,)))
+    assert [severity for _, severity, _ in severities if severity is not Severity.INFO] == expected
+
+
 def test_earlier_removal_is_not_attributed_to_this_upgrade() -> None:
     volume = LintFinding(
         code="volume-removed", severity=B, path="live/PersistentVolume/x", line=3, api_version="v1",
@@ -378,6 +390,7 @@ V1 = DefinitionVersion(name="v1", storage=True)
 DEAD = Backend(service="a/conv")
 ALIVE = Backend(service="a/conv", ready=1)
 RULE = HookRulePart(groups=("batch",), versions=("v1beta1",), resources=("cronjobs",))
+GONE = HookRulePart(groups=("policy",), versions=("v1beta1",), resources=("podsecuritypolicies",))
 HOOK = {"kind": "ValidatingWebhookConfiguration", "configuration": "guard", "name": "g.example.com"}
 
 
@@ -411,7 +424,8 @@ HOOK = {"kind": "ValidatingWebhookConfiguration", "configuration": "guard", "nam
             ApiServiceFact(name="v1.x", service="a/b", available=False),
             [("apiservice-unavailable", W)],
         ),
-        (AdmissionWebhookFact(**HOOK, rules=(RULE,)), [("webhook-rule-removed", W)]),  # type: ignore[arg-type]
+        (AdmissionWebhookFact(**HOOK, rules=(GONE,)), [("webhook-rule-removed", W)]),  # type: ignore[arg-type]
+        (AdmissionWebhookFact(**HOOK, rules=(RULE,)), [("webhook-rule-removed", B)]),  # type: ignore[arg-type]
         (
             AdmissionWebhookFact(
                 **HOOK,  # type: ignore[arg-type]
@@ -420,7 +434,7 @@ HOOK = {"kind": "ValidatingWebhookConfiguration", "configuration": "guard", "nam
                     HookRulePart(groups=("batch",), versions=("v1",), resources=("jobs",)),
                 ),
             ),
-            [("webhook-rule-removed", W)],
+            [("webhook-rule-removed", B)],
         ),
         (
             AdmissionWebhookFact(

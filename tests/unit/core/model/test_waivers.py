@@ -89,6 +89,7 @@ def test_unmatched_waiver_has_no_effect_and_is_reported() -> None:
 def test_run_safety_checks_cannot_be_waived(code: str) -> None:
     entry = {"code": code, "owner": "a", "expires": "2027-01-31", "reason": "b"}
     if code[5:] in (
+        *("H015", "H045", "E011", "E022", "C011", "C017", "N013"),
         "H046",
         "H052",
         "E043",

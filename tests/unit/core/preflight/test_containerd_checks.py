@@ -131,3 +131,4 @@ def test_deprecation_warnings_are_reported_before_a_new_minor_version(
         checks.Facts(state=state, target=target, config=config(state), evidence=evidence)
     )
     assert [f.message.endswith(message) for f in found] == [True] * bool(message)
+    assert any(f.is_blocking for f in found) is ("unavailable" in message)

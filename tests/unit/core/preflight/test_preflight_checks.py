@@ -12,6 +12,7 @@ from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
 from pawl.core.model.binaries import Binaries
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts import edits
+from pawl.core.model.facts.charts import ChartPreview, PlannedChart
 from pawl.core.model.facts.cluster import (
     BalancerMember,
     Certificate,
@@ -31,7 +32,7 @@ from pawl.core.model.facts.startup import (
     ProblemKind,
     StartupProblem,
 )
-from pawl.core.model.facts.workloads import AddOn
+from pawl.core.model.facts.workloads import AddOn, Workload
 from pawl.core.model.findings import Code, Severity
 from pawl.core.model.kube import facts as drain_facts
 from pawl.core.model.plan import Target
@@ -44,6 +45,7 @@ from pawl.core.planning import api_server_stops
 from pawl.core.planning.planner import plan
 from pawl.core.preflight import checks
 from pawl.core.preflight.checks import Facts
+from pawl.core.preflight.checks.add_ons import chart_findings
 from pawl.core.preflight.plan_evidence import PlanEvidence
 from pawl.core.rules.kubeadm_manifests import KubeadmConfig
 from pawl.simulator.machine import release_checksums
@@ -189,6 +191,24 @@ def with_stray_manifest() -> ClusterState:
     return edits.host(s, "cp-1", manifests={"kube-apiserver": files, "kube-vip": ("/m/vip.yaml",)})
 
 
+def etcd_servers(*hosts: str) -> Callable[[], ClusterState]:
+    urls = ",".join(f"https://{name}:2379" for name in hosts)
+    return with_component("cp-1", "kube-apiserver", flags=(f"--etcd-servers={urls}",))
+
+
+def etcd_variable(flag: str) -> Callable[[], ClusterState]:
+    return with_component(
+        "etcd-1", "etcd", flags=(flag,), by_environment=True, read_only_flags=True
+    )
+
+
+def pending_reboot(daemonset: str, node: str = "worker-1") -> Callable[[], ClusterState]:
+    daemon = Workload(
+        kind="DaemonSet", namespace="a", name=daemonset, desired=1, ready=1, nodes=(node,)
+    )
+    return lambda: replace(host("worker-1", awaits_reboot=True)(), workloads=(daemon,))
+
+
 ETCD_REPLACE = replacing(TARGET, "etcd")
 CP_REPLACE = replacing(TARGET, "control-plane")
 
@@ -197,7 +217,7 @@ B, W, INFO = Severity.BLOCKER, Severity.WARNING, Severity.INFO
 NAME = Setting(name="--name", value="a")
 MOVED_ETCD = Installed(component="etcd", settings=EtcdSettings(member_dir="/new/member"))
 NAME_VARIABLE = replace(NAME, source="environment")
-CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
+CASES: list[tuple[str, Severity | None, Callable[[], ClusterState], Target]] = [
     ("H050", B, host("cp-1", ssh=False, reachable=False), TARGET),
     ("H050", B, cluster_with(etcd_access=False, members=()), TARGET),
     ("H051", B, host("etcd-1", installed=()), TARGET),
@@ -241,6 +261,19 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("E009", W, sized(members=1), TARGET),
     ("E011", W, sized(etcd="3.5.25"), TARGET),
     ("E011", B, sized(), replace(TARGET, etcd="3.6.4")),
+    ("E011", B, sized(etcd="3.6.14"), Target(etcd="3.6.4")),
+    ("E011", W, sized(etcd="3.6.4"), replace(TARGET, etcd="3.6.4")),
+    *(
+        ("E022", severity, etcd_variable(f"--experimental-{flag}"), Target(etcd="3.7.1"))
+        for severity, flag in (
+            (B, "initial-corrupt-check=true"),
+            (B, "corrupt-check-time=1h"),
+            (B, "compact-hash-check-enabled=true"),
+            (B, "peer-skip-client-san-verification=true"),
+            (None, "initial-corrupt-check=false"),
+            (W, "watch-progress-notify-interval=5s"),
+        )
+    ),
     ("E012", B, with_component("etcd-1", "etcd", flags=("--enable-v2=true",)), TARGET),
     (
         "E012",
@@ -301,12 +334,13 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ),
     ("C028", W, cluster_with(balancer=()), TARGET),
     ("C010", B, sized(), TARGET),
-    (
-        "C011",
-        W,
-        with_component("cp-1", "kube-apiserver", flags=("--etcd-servers=https://e:2379",)),
-        TARGET,
-    ),
+    ("C011", B, etcd_servers("198.18.0.2"), TARGET),
+    ("C011", B, etcd_servers("198.18.0.2"), Target(defragment_etcd=True)),
+    ("C011", B, etcd_servers("198.18.0.2"), Target(reboot="always")),
+    ("C011", None, etcd_servers("198.18.0.2"), Target(etcd="3.5.33")),
+    ("C011", None, etcd_servers("198.18.0.2", "198.18.0.3"), TARGET),
+    ("C011", None, etcd_servers("etcd-balancer"), TARGET),
+    ("C011", None, etcd_servers("127.0.0.1"), TARGET),
     ("C012", W, with_component("cp-1", "kube-apiserver", flags=("--v=2",)), TARGET),
     ("G007", B, sized(stacked=True), CP_REPLACE),
     (
@@ -339,7 +373,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
         with_component("cp-1", "kube-apiserver", flags=("--feature-gates=A=true,AllAlpha=true",)),
         TARGET,
     ),
-    ("C017", W, host("worker-1", api_server_urls={"kubelet": "https://198.18.0.4:6443"}), TARGET),
+    ("C017", B, host("worker-1", api_server_urls={"kubelet": "https://198.18.0.4:6443"}), TARGET),
     ("C017", W, cluster, TARGET),
     ("H014", B, host("cp-1", missing={"/etc/kubernetes/admin.conf": "kubeadm"}), TARGET),
     ("H014", B, host("cp-1", missing={"/pki/sa.key": "kube-apiserver"}), Target(etcd="3.6.14")),
@@ -407,6 +441,13 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("E040", B, host("etcd-1", has_v2_data=True), TARGET),
     ("E041", B, cluster_with(unread=(Unread(source="etcd", why="", cause="etcd-auth"),)), TARGET),
     ("H015", W, host("worker-1", awaits_reboot=True), TARGET),
+    ("H015", B, host("etcd-1", awaits_reboot=True, reboots_itself=True), TARGET),
+    ("H015", None, host("etcd-1", reboots_itself=True), TARGET),
+    ("H015", B, pending_reboot("kured"), TARGET),
+    ("H015", B, pending_reboot("ops-kured"), replace(TARGET, reboot="if-required")),
+    ("H015", B, pending_reboot("flatcar-linux-update-agent"), TARGET),
+    ("H015", W, pending_reboot("kured", node="worker-2"), TARGET),
+    ("H015", W, pending_reboot("node-exporter"), TARGET),
     ("H009", B, with_component("etcd-1", "etcd", state="failed"), TARGET),
     ("H011", B, with_component("etcd-1", "etcd", binary_sha256="f" * 64), TARGET),
     ("H007", W, with_component("etcd-1", "etcd", binary_sha256="f" * 64), TARGET),
@@ -418,7 +459,8 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("N007", W, sized(workers=1), TARGET),
     ("N007", W, only_one_untainted, TARGET),
     ("N008", W, cluster, TARGET),
-    ("N013", W, cluster, TARGET),
+    ("N013", B, cluster, TARGET),
+    ("N013", W, cluster, Target(etcd="3.6.14")),
     ("N009", B, node(name="joined-since", host=""), TARGET),
     (
         "N010",
@@ -504,7 +546,7 @@ def found(code: str, state: ClusterState, target: Target) -> dict[str, Severity]
     ids=[f"{c}-{i}" for i, (c, *_) in enumerate(CASES)],
 )
 def test_risk_is_detected(
-    code: str, severity: Severity, make: Callable[[], ClusterState], target: Target
+    code: str, severity: Severity | None, make: Callable[[], ClusterState], target: Target
 ) -> None:
     assert found(code, make(), target).get(f"PAWL-{code}") is severity
 
@@ -551,6 +593,33 @@ def test_control_plane_kubelet_may_use_the_local_api_server() -> None:
     for address, findings in (("198.18.0.4", False), ("198.18.0.5", True), ("127.0.0.1", False)):
         state = host("cp-1", api_server_urls={"kubelet": f"https://{address}:6443"})()
         assert ("PAWL-C017" in found("C017", state, TARGET)) is findings
+
+
+def test_kubelet_that_uses_the_endpoint_shares_its_announced_downtime() -> None:
+    url = "https://198.18.0.4:6443"
+    state = host("worker-1", api_server_urls={"kubelet": url})()
+    conf = replace(config(state), load_balancer=None)
+    conf = replace(conf, api=replace(conf.api, endpoint=url))
+    made = plan(replace(state, balancer=()), TARGET, conf)
+    assert [f.severity for f in made.findings if f.code == "PAWL-C017"] == [W, W]
+    assert made.api_outages
+
+
+@pytest.mark.parametrize(
+    ("key", "is_rollback", "severity"),
+    [
+        ("encryption.enabled", False, B),
+        ("webhook.tls", False, B),
+        ("encryption.enabled", True, W),
+        ("kubeletVolumePluginPath", False, W),
+    ],
+)
+def test_removed_chart_value_blocks_only_if_it_protects_something(
+    key: str, is_rollback: bool, severity: Severity
+) -> None:
+    chart = PlannedChart(version="2.0.0", kubernetes="1.37.0", is_rollback=is_rollback)
+    (removed,) = chart_findings(CNI, ChartPreview(chart=chart, removed_values=(key,)))
+    assert (removed.code, removed.severity) == (Code.CHART_VALUE_REMOVED, severity)
 
 
 def test_static_pods_may_run_in_containerd_and_in_cri_o() -> None:

@@ -30,7 +30,7 @@ VOLUME_KINDS = (
 """Kinds that can reference a volume plugin. Pods, ReplicaSets and Jobs are omitted, because they
 would duplicate the findings of their owners."""
 RULES = {
-    **{PATHS[kind]: ("volume-removed",) for kind in VOLUME_KINDS},
+    **{PATHS[kind]: ("volume-removed", "annotation-ignored") for kind in VOLUME_KINDS},
     PATHS["HorizontalPodAutoscaler"]: ("reference-removed",),
     "/api/v1/namespaces/kube-system/configmaps": (
         "configuration-removed",

@@ -168,6 +168,7 @@ class HostReader:
             manifests=known.manifests,
             startup_problems=known.startup_problems,
             awaits_reboot=known.awaits_reboot,
+            reboots_itself=known.reboots_itself,
             boot_problems=known.boot_problems,
             has_v2_data=known.has_v2_data,
             package_sources=known.package_sources,

@@ -360,6 +360,7 @@ class Host(Fact, frozen=True, kw_only=True):
         missing: Missing files, each mapped to the component (or kubeadm) that needs it to start.
         startup_problems: All other reasons why a component's next start would fail.
         awaits_reboot: Whether an update requires a reboot; None if the host does not report that.
+        reboots_itself: Whether a reboot is scheduled, or unattended-upgrades may start one.
         boot_problems: The reasons why the host would not return to service after a reboot.
         package_sources: The minor versions of the Kubernetes package repositories, by file.
         has_v2_data: Whether the newest snapshot of etcd's v2 store contains user data.
@@ -398,6 +399,7 @@ class Host(Fact, frozen=True, kw_only=True):
     cgroup_version: int | None = None
     kernel: str = ""
     awaits_reboot: bool | None = False
+    reboots_itself: bool = False
     boot_problems: tuple[BootProblem, ...] = ()
     has_v2_data: bool = False
     package_sources: dict[str, tuple[str, ...]] = {}

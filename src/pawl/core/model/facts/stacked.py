@@ -20,8 +20,13 @@ def is_only_etcd_endpoint(name: str, state: ClusterState) -> bool:
     in_use = state.installed(name, "kube-apiserver").flags
     endpoints = (flags.value_of(in_use, "--etcd-servers") or "").split(",")
     hosts = {host_and_port(url)[0] for url in endpoints if url}
+    return bool(hosts) and hosts <= {*LOOPBACK, *names_of(name, state)}
+
+
+def names_of(name: str, state: ClusterState) -> set[str]:
+    """Return the address and the hostname by which a URL can refer to a host."""
     host = state.host(name)
-    return bool(hosts) and hosts <= {*LOOPBACK, host.address if host else ""}
+    return {host.address, host.hostname} - {""} if host else set()
 
 
 def static_pods_of(host: str, state: ClusterState) -> tuple[str, ...]:

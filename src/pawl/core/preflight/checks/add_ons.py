@@ -11,6 +11,7 @@ from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Minor, Version
 from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules.add_ons import Schedule, served_minors, unfinished_remedy
+from pawl.core.rules.removed import security_remedy
 
 
 @check(Exempt.SYMPTOM)
@@ -188,7 +189,8 @@ def chart_findings(workload: str, preview: ChartPreview) -> Iterator[Finding]:
         keys = ", ".join(preview.removed_values)
         message = f"sets values that chart {chart.version} no longer has: {keys}."
         remedy = "Find their replacements in the vendor's upgrade notes."
-        yield finding(Code.CHART_VALUE_REMOVED, subject, message, remedy)
+        warn = chart.is_rollback or not any(map(security_remedy, preview.removed_values))
+        yield finding(Code.CHART_VALUE_REMOVED, subject, message, remedy, warn=warn)
     yield from _edit_findings(subject, preview)
     yield from _crd_findings(subject, preview)
 

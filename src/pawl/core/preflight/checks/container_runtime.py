@@ -68,14 +68,11 @@ def containerd_deprecations(facts: Facts) -> Iterator[Finding]:
         if used is None and any(old < minor <= new for minor in _REMOVED_FEATURES.values()):
             message = f"may use features that {new} has removed: `ctr deprecations list` failed."
             remedy = "Old releases lack that command. Run the latest 1.6 or 1.7 release first."
-            yield finding(Code.CONTAINERD_DEPRECATION, subject, message, remedy)
+            yield finding(Code.CONTAINERD_DEPRECATION, subject, message, remedy, warn=True)
         elif used and old < new:
-            features = (
-                f"{name} (unavailable in {new})"
-                if name in _REMOVED_FEATURES and _REMOVED_FEATURES[name] <= new
-                else name
-                for name in sorted(used)
-            )
+            lost = {name for name, removed in _REMOVED_FEATURES.items() if removed <= new}
+            features = (f"{n} (unavailable in {new})" if n in lost else n for n in sorted(used))
             message = f"has used deprecated features since it started: {', '.join(features)}."
             remedy = "Run `ctr deprecations list` on the host, and replace them before the upgrade."
-            yield finding(Code.CONTAINERD_DEPRECATION, subject, message, remedy)
+            warn = lost.isdisjoint(used)
+            yield finding(Code.CONTAINERD_DEPRECATION, subject, message, remedy, warn=warn)

@@ -1,12 +1,13 @@
 """Checks of the API servers, the controllers, and the API load balancer."""
 
 from collections.abc import Iterator
+from itertools import product
 
 from msgspec.structs import replace
 
 from pawl.core.model.endpoints import host_and_port
 from pawl.core.model.facts import flags, stacked
-from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.cluster import ClusterState, EtcdMember
 from pawl.core.model.facts.flags import parse_bool
 from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.version import Version, minor_of
@@ -282,29 +283,40 @@ def complaints(facts: Facts) -> Iterator[Finding]:
 
 @check(Exempt.CAN_WAIT)
 def endpoints(facts: Facts) -> Iterator[Finding]:
-    """Report API servers that use a single etcd member and become unready when it restarts.
+    """Report API servers whose only etcd endpoint is a member that the plan stops.
 
-    A member on the same host, as kubeadm configures it, is not reported, because the upgrade step
-    takes both out of service together.
+    A member on the same host, as kubeadm configures it, is not reported, because its step takes
+    both out of service together. With fewer than three members, the plan announces the downtime.
     """
-    if not facts.touches_etcd or len(facts.state.voters) < 2:
-        return
-    for a in facts.state.api_servers:
-        in_use = facts.state.installed(a.host, "kube-apiserver").flags
-        servers = flags.value_of(in_use, "--etcd-servers")
-        local = facts.state.member(a.host)
-        if (
-            servers
-            and "," not in servers
-            and not (local and stacked.is_only_etcd_endpoint(local.host, facts.state))
-        ):
+    state = facts.state
+    stopped = [m for m in state.voters if len(state.voters) > 2 and _stops_member(facts, m)]
+    for a, member in product(state.api_servers, stopped):
+        in_use = state.installed(a.host, "kube-apiserver").flags
+        servers = flags.value_of(in_use, "--etcd-servers") or ""
+        if stacked.is_only_etcd_endpoint(a.host, state):
+            continue
+        # Any other name is a load balancer or a proxy, which selects another member.
+        names = {host_and_port(url)[0] for url in (member.client_url, *member.peer_urls)}
+        names |= stacked.names_of(member.host, state)
+        if servers and {host_and_port(url)[0] for url in servers.split(",")} <= names:
             yield finding(
                 Code.SINGLE_ETCD_ENDPOINT,
                 f"API server {a.host}",
-                f"has only one etcd endpoint ({servers}), so it is unready when that member "
-                "restarts.",
+                f"uses only the etcd member {member.name} ({servers}), so its requests fail while "
+                "the plan stops that member.",
                 where=facts.flags_at(a.host, "kube-apiserver"),
             )
+
+
+def _stops_member(facts: Facts, member: EtcdMember) -> bool:
+    """Return whether the plan upgrades, defragments or reboots an etcd member in place."""
+    target, host = facts.target, facts.state.host(member.host)
+    if host is None or host.group:
+        return False
+    if target.defragment_etcd or (facts.touches_etcd and member.version != target.etcd):
+        return True
+    restarts_pod = host.component("etcd").pod and facts.drains_nodes
+    return target.selects_host(host, facts.state) and (restarts_pod or target.reboots(host))
 
 
 @check(Exempt.CAN_WAIT)
@@ -327,6 +339,7 @@ def direct(facts: Facts) -> Iterator[Finding]:
                 f"connects directly to the API server on {server}. While that server restarts, no "
                 f"pods can start on {host.name}, and the node may become NotReady.",
                 where=f"{host.name}:{file or '/etc/kubernetes/kubelet.conf'}",
+                warn=server == facts.config.endpoint_host,  # The plan announces that downtime.
             )
     address = host_and_port(facts.config.api.endpoint)[0]
     if endpoint_host := servers.get(address, facts.config.endpoint_host):
@@ -336,6 +349,7 @@ def direct(facts: Facts) -> Iterator[Finding]:
             f"points directly at the API server on {endpoint_host}, so its clients fail while "
             "that server restarts.",
             "Put a load balancer in front of the API servers, or announce the downtime.",
+            warn=True,
         )
 
 

@@ -1,5 +1,6 @@
 """Checks of etcd's health, and of its configuration's compatibility with the target version."""
 
+import re
 from collections.abc import Iterator
 
 from msgspec.structs import replace
@@ -20,6 +21,8 @@ from pawl.core.rules.etcd import MAX_LAG_ENTRIES
 
 MAX_QUOTA_RATIO = 0.8
 """The maximum size of an etcd database, as a fraction of its quota."""
+_PROTECTIVE_SETTING = re.compile("corrupt-check|hash-check|san-verification")
+"""Matches the experimental settings for corruption checks and for the verification of peers."""
 
 
 def _version(member: EtcdMember) -> Version | None:
@@ -199,8 +202,6 @@ def releases(facts: Facts) -> Iterator[Finding]:
     for m in facts.state.members:
         if m.version is not None:
             running[m.host] = Version.parse(m.version)
-    # A downgrade may be the only way to recover from a failed upgrade, so it is not blocked.
-    is_upgrade = not running or min(running.values()) < target
     for row in known_problems("etcd", target):
         if row.never_target:
             yield finding(
@@ -208,7 +209,7 @@ def releases(facts: Facts) -> Iterator[Finding]:
                 f"etcd {target}",
                 f"{row.fault} ({row.source}).",
                 f"Use etcd {fixed_release('etcd', target)} or a later patch release.",
-                warn=not is_upgrade,
+                warn=set(running.values()) == {target},
             )
     for version in sorted(set(running.values())):
         for row in known_problems("etcd", version):
@@ -279,6 +280,7 @@ def _refused(
             f"etcd on {host}",
             f"{name}, set by {origin}, has no effect on etcd {row.since} and later.",
             f"{remedy[0].upper()}{remedy[1:]}, if you need this behavior.",
+            warn=not _PROTECTIVE_SETTING.search(setting.flag),
             where=f"{host}:{setting.where}",
         )
         return

@@ -1,5 +1,6 @@
 """Checks of the hosts: reachability, disk space, clocks, and installed binaries."""
 
+import re
 from collections.abc import Iterator
 
 from msgspec.structs import replace
@@ -19,6 +20,8 @@ FREE_DISK_PER_ETCD_DATABASE = 3.0
 """Free disk space that an etcd member needs for snapshots, as a multiple of its database size."""
 _AFTER_STAGING = 0.5
 """The fraction of the required free space that is enough once an upgrade has staged binaries."""
+_REBOOT_DAEMON = re.compile(r"\bkured\b|linux-update-agent")
+"""Matches the DaemonSets of kured and of Flatcar's update operator."""
 
 
 @check(Exempt.SYMPTOM)
@@ -107,14 +110,26 @@ def clocks(facts: Facts) -> Iterator[Finding]:
 
 @check(Exempt.CAN_WAIT)
 def reboots(facts: Facts) -> Iterator[Finding]:
-    for host in facts.state.hosts:
-        if host.awaits_reboot and (facts.target.reboot or facts.config.policy.reboot) == "never":
+    """Report pending reboots. They block the plan if another program may perform them."""
+    daemons = {
+        node: f"the DaemonSet {w.namespace}/{w.name}"
+        for w in facts.state.workloads
+        if w.kind == "DaemonSet" and _REBOOT_DAEMON.search(w.name)
+        for node in w.nodes
+    }
+    daemons |= {n.host: daemons[n.name] for n in facts.state.nodes if n.name in daemons}
+    for host in (h for h in facts.state.hosts if h.awaits_reboot):
+        subject = f"host {host.name}"
+        if daemon := "its automatic updates" if host.reboots_itself else daemons.get(host.name):
             yield finding(
                 Code.REBOOT_PENDING,
-                f"host {host.name}",
-                "has a pending reboot. A tool such as kured or unattended-upgrades may reboot it "
-                "while pawl is upgrading another host.",
+                subject,
+                f"has a pending reboot, which {daemon} can start while pawl has stopped another "
+                "host.",
             )
+        elif (facts.target.reboot or facts.config.policy.reboot) == "never":
+            remedy = "To reboot it during the run, add `--reboot if-required`."
+            yield finding(Code.REBOOT_PENDING, subject, "has a pending reboot.", remedy, warn=True)
 
 
 @check(Exempt.SYMPTOM)

@@ -1,7 +1,7 @@
 """Reports the names in pawl.yaml that match nothing, and would otherwise be ignored silently.
 
 Each rule belongs to one setting. `app/check/references.py` has the rules that read the workstation.
-The findings are warnings, because a pool can scale to zero, and a plan can run on another machine.
+Most findings are warnings, because a plan can run on another machine.
 tests/unit/project/test_references.py fails for a text setting that nobody has audited.
 """
 
@@ -18,12 +18,16 @@ Rule = Callable[[str, Any], str | None]
 """Takes a name and the section that contains it, and returns why it matches nothing, or None."""
 
 
-def unmatched(document: object, rules: Mapping[str, Rule], prefix: str = "") -> Iterator[Finding]:
-    """Apply each rule to the values of its setting, such as "hooks.pools", in a decoded file."""
+def unmatched(
+    document: object, rules: Mapping[str, Rule], prefix: str = "", required: Collection[str] = ()
+) -> Iterator[Finding]:
+    """Apply each rule to the values of its setting, such as "hooks.pools", in a decoded file. The
+    findings for the `required` settings are blockers."""
     for setting, rule in rules.items():
         for location, name, section in _values(document, setting.split("."), ""):
             if problem := rule(name, section):
-                yield finding(Code.NAME_UNMATCHED, prefix + location, problem)
+                warn = setting not in required
+                yield finding(Code.NAME_UNMATCHED, prefix + location, problem, warn=warn)
 
 
 def _values(section: object, keys: Sequence[str], parent: str) -> Iterator[tuple[str, str, Any]]:
@@ -82,4 +86,7 @@ def cluster_rules(config: Config, observed: Sequence[Host]) -> dict[str, Rule]:
 
 @check()
 def pool_names(facts: Facts) -> Iterator[Finding]:
-    yield from unmatched(facts.config, cluster_rules(facts.config, facts.state.hosts))
+    """Report unknown pools. A misspelled one would be drained without its hooks and limits."""
+    required = ("hooks.pools", "policy.limits.pools") if facts.drains_nodes else ()
+    rules = cluster_rules(facts.config, facts.state.hosts)
+    yield from unmatched(facts.config, rules, required=required)

@@ -232,6 +232,21 @@ def test_pending_reboot_is_detected(tmp_path: Path, changes: Tree, expected: str
     assert stored.StoredState(read(tmp_path, changes)).text("pending-reboot") == expected
 
 
+@pytest.mark.parametrize(
+    ("setting", "scheduled", "expected"),
+    [("false", "", ""), ("true", "", "yes"), ("0", "reboot", "yes"), ("no", "dry-reboot", "")],
+)
+def test_automatic_reboot_is_detected(
+    tmp_path: Path, setting: str, scheduled: str, expected: str
+) -> None:
+    changes = {
+        "apt.conf": f'Unattended-Upgrade::Automatic-Reboot "{setting}";',
+        "bin/apt-config": '#!/bin/sh\nexec /usr/bin/apt-config -c apt.conf "$@"',
+        "run/systemd/shutdown/scheduled": f"USEC=1\nMODE={scheduled}",
+    }
+    assert stored.StoredState(read(tmp_path, changes)).text("automatic-reboot") == expected
+
+
 def test_passwords_do_not_leave_the_host(tmp_path: Path) -> None:
     auth = '[plugins."io.containerd.grpc.v1.cri".registry.configs.mirror.auth]'
     secrets = {

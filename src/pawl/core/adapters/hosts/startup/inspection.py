@@ -138,6 +138,7 @@ def inspect(
     return replace(
         host,
         awaits_reboot={"yes": True, "no": False}.get(state.text("pending-reboot")),
+        reboots_itself=bool(state.text("automatic-reboot")),
         boot_problems=boot.problems(state, host, layout, files, settings),
         has_v2_data=bool(state.text("v2-store")),
     )

@@ -31,6 +31,14 @@ pending_reboot() {
 	fi
 }
 
+# Prints "yes" if a reboot is scheduled, as by dnf-automatic, or if unattended-upgrades may start one.
+automatic_reboot() {
+	if grep -qs '^MODE=reboot' run/systemd/shutdown/scheduled ||
+		[ "$(apt-config shell on Unattended-Upgrade::Automatic-Reboot/b)" = "on='true'" ]; then
+		echo yes
+	fi
+}
+
 # Sets $new_kernel if a newer kernel was installed since the boot, and prints it if it lacks its initramfs.
 find_new_kernel() {
 	new_kernel=''
@@ -112,6 +120,7 @@ containerd_config() {
 	systemctl show -p Id -p LoadState -p ActiveState -p UnitFileState -p WantedBy -p RequiredBy -p BoundBy -p TriggeredBy -- "$@"
 	section no-initramfs && find_new_kernel
 	section pending-reboot && pending_reboot
+	section automatic-reboot && automatic_reboot
 	section containerd && containerd_config
 	section docker
 	[ ! -e etc/docker/daemon.json ] || sed 's,://[^/"]*@,://,g' etc/docker/daemon.json
