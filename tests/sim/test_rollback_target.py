@@ -9,6 +9,8 @@ import pytest
 from pawl.cli import exit_codes
 from pawl.core.model.facts.add_ons import KUBE_PROXY, at_release, release_of
 from pawl.core.model.plan import Target
+from pawl.core.model.version import Minor
+from pawl.core.model.version_table import KUBEADM_COREDNS
 from pawl.core.rules.coredns import WORKLOAD as DNS
 from pawl.simulator.cluster import SimCluster
 from support.sim.add_ons import CILIUM, INGRESS, with_add_ons
@@ -50,6 +52,15 @@ async def test_other_workstation_reverts_the_failed_upgrade_and_not_the_one_befo
     assert await drill.pawl(command, "second") == 0
     assert running_components(drill.cluster.state()) == before
     await assert_changes_nothing(drill, command, "second")
+
+
+@pytest.mark.parametrize("at", ["first", "second"])
+@virtual
+async def test_rollback_of_the_second_hop_installs_the_coredns_of_the_first(at: str) -> None:
+    drill = Drill(**SMALL | {"kubernetes": "1.32.5", "workers": 1})
+    await drill.upgrade()
+    assert await drill.pawl("rollback --to 1.33 --yes", at) == 0
+    assert release_of(drill.cluster.state().add_on(DNS)) == KUBEADM_COREDNS[Minor(1, 33)]
 
 
 @virtual

@@ -221,10 +221,22 @@ def previous_versions(reverted: Sequence[UpgradeRecord], release: str) -> Previo
     return PreviousVersions(
         kubelets=tuple(sorted(v for v in kubelets if Minor.parse(v) <= Minor.parse(release))),
         add_ons=tuple(change for r in reverted for change in reversed(r.add_ons)),
-        coredns=next((r.coredns for r in reversed(reverted) if r.coredns), None),
+        coredns=next(filter(None, map(_previous_coredns, reversed(reverted))), None),
         containerd={host: change for r in reverted for host, change in r.containerd.items()},
         templates={name: change for r in reverted for name, change in r.templates.items()},
     )
+
+
+def _previous_coredns(record: UpgradeRecord) -> str | None:
+    """Return the CoreDNS version from before a record's hop, or None if it is unknown.
+
+    Each record has the CoreDNS and the kubelets from before its whole plan. If those kubelets are
+    older than the hop's previous version, an earlier hop has installed another CoreDNS.
+    """
+    newest = max(map(Minor.parse, record.kubelets), default=None)
+    if record.kubernetes and newest and newest < Minor.parse(record.kubernetes.previous):
+        return None
+    return record.coredns
 
 
 def previous_etcd(
