@@ -60,9 +60,11 @@ async def test_status_shows_the_run_of_another_workstation_without_the_api() -> 
     assert await drill.pawl(f"rollback --to {OLD} --yes") == 0
     for each in drill.world.hosts.values():
         each.notes = notes  # Commands cannot overlap, so return to the middle of that run.
-    drill.crash(API, "cp-1")
     await drill.pawl("status", "second")
-    assert f"(rollback to Kubernetes {OLD}) is in progress" in drill.out
+    assert f"(rollback to Kubernetes {OLD}) has stopped" in drill.out
+    drill.crash(API, "cp-1")
+    assert await drill.pawl("status", "second") != 0
+    assert f"(rollback to Kubernetes {OLD}) is in progress, or was killed" in drill.out
     assert f"approved by {current_operator()}" in drill.out
 
 

@@ -1,5 +1,6 @@
 """Find and describe a cluster's unfinished run, which may belong to another workstation."""
 
+from contextlib import suppress
 from pathlib import Path
 
 from pawl.app.cluster import Cluster
@@ -7,7 +8,7 @@ from pawl.app.reporting.cluster_facts import plan_facts
 from pawl.app.reporting.journal_summary import JournalSummary
 from pawl.core.decision.cluster_status import cluster_status
 from pawl.core.decision.leftovers import describe_leftovers
-from pawl.core.engine import run_records
+from pawl.core.engine import election, run_records
 from pawl.core.engine.run_journal import read_run_state
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import ClusterState
@@ -33,6 +34,20 @@ def _describe_operator(record: run_records.RunRecord) -> str:
     return single_line(f"Run by {describe_holder(record.holder)}{approval}.")
 
 
+async def _progress(
+    cluster: Cluster, record: run_records.RunRecord, state: ClusterState
+) -> tuple[bool, str]:
+    """Return whether another workstation's run may be active, and the phrase that says so."""
+    if record.outcome:
+        return False, f"has stopped ({record.outcome})"
+    if state.has_api:
+        with suppress(PawlError):
+            if await election.has_live_holder(cluster.lease):
+                return True, "is in progress"
+            return False, "has stopped: its process no longer renews the cluster's Lease"
+    return True, "is in progress, or was killed: the cluster's Lease cannot be read"
+
+
 async def describe_unfinished_run(cluster: Cluster, state: ClusterState) -> list[str]:
     """Return lines with the latest run's status and operator. For a run in this journal, add what
     it has taken out of service and the command that continues it. The list is empty if it ended."""
@@ -43,13 +58,13 @@ async def describe_unfinished_run(cluster: Cluster, state: ClusterState) -> list
         if runs:
             await run_records.close_if_superseded(cluster, state)
         if record and record.run not in runs and record.outcome not in ENDED:
-            progress = f"has stopped ({record.outcome})" if record.outcome else "is in progress"
+            is_active, progress = await _progress(cluster, record, state)
             lines = [
                 single_line(f"Run {record.run} ({record.goal}) {progress}."),
                 f"  {_describe_operator(record)} Its journal is on that machine.",
                 "  If nobody continues it there, repeat its command here to take over.",
             ]
-            if not record.outcome:
+            if is_active:
                 return lines  # A local run could not continue now.
         if not runs or (view := read_run_state(cluster.journal, runs[0])).outcome in ENDED:
             return lines

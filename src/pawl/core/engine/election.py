@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 import anyio
 
-from pawl.core.engine.lease_watch import LeaseWatch
+from pawl.core.engine.lease_watch import LEASE_POLL_SECONDS, LeaseWatch
 from pawl.core.model.errors import Busy, Fenced, Refused, Temporary
 from pawl.core.model.facts import epochs
 from pawl.core.model.facts.groups import GroupProgress
@@ -143,6 +143,18 @@ class Election:
             if await self._lease.write(free, current):
                 return
             current = await self._lease.read()
+
+
+async def has_live_holder(lease: LeaseWatch) -> bool:
+    """Return whether a process renews the Lease. For a dead holder, this takes its duration."""
+    first = await lease.read()
+    if first is None or not first.holder:
+        return False
+    while anyio.current_time() - lease.since < _effective_duration(first):
+        await anyio.sleep(LEASE_POLL_SECONDS)
+        if (current := await lease.read()) != first:
+            return bool(current and current.holder)
+    return False
 
 
 def _effective_duration(lease: LeaseRecord) -> float:

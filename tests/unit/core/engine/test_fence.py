@@ -10,7 +10,13 @@ import pytest
 
 from pawl.core.engine import fence as guarding
 from pawl.core.engine.effects import Effects, NoHook
-from pawl.core.engine.election import LEASE_SECONDS, MAX_LEASE_SECONDS, Election, LeaseHeld
+from pawl.core.engine.election import (
+    LEASE_SECONDS,
+    MAX_LEASE_SECONDS,
+    Election,
+    LeaseHeld,
+    has_live_holder,
+)
 from pawl.core.engine.fence import MAX_RENEWAL_AGE_SECONDS, RENEW_INTERVAL_SECONDS, Fence
 from pawl.core.engine.lease_watch import LeaseWatch
 from pawl.core.engine.run_journal import RunJournal, RunListener
@@ -63,6 +69,22 @@ class FakeLeaseApi:
 
 def record(holder: str, epoch: int, duration: float = LEASE_SECONDS) -> LeaseRecord:
     return LeaseRecord(holder=holder, epoch=epoch, duration=duration)
+
+
+@pytest.mark.parametrize(("holder", "renews"), [("a", True), ("a", False), ("", False)])
+@virtual
+async def test_holder_is_live_only_if_it_renews_the_lease(holder: str, renews: bool) -> None:
+    api = FakeLeaseApi()
+    api.put(record(holder, 1))
+
+    async def renew() -> None:
+        await anyio.sleep(LEASE_SECONDS - 2)
+        api.put(record(holder, 1))
+
+    async with anyio.create_task_group() as tasks:
+        if renews:
+            tasks.start_soon(renew)
+        assert await has_live_holder(LeaseWatch(api)) is renews
 
 
 class FakeHosts:
