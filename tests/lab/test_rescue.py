@@ -104,7 +104,7 @@ def test_webhook_works_only_with_the_old_version(
             wait("the webhook", lambda: "policy.pawl.lab" in cluster.ran("cp-1", create).stderr)
             print(pawl("rollback", "--to", minors[0], "--emulate", "--yes", "--no-probe"))
             cluster.ssh("cp-1", create)
-            assert "newer than the emulated version" in pawl("status")
+            assert "newer than the emulated version" in pawl.ended("status").stdout
         upgrade(pawl, resolve("kubernetes", minors[1]))
     assert_runs(cluster, resolve("kubernetes", minors[1]))
     assert cluster.ssh("cp-1", *pods) == before, "neither direction needs a drain"

@@ -1,12 +1,15 @@
 """The diagnosis of incidents that a simulated cluster reproduces from a real one."""
 
+import io
 import re
 from collections.abc import Callable
 
 import pytest
 
-from pawl.cli.status_tables import problems
+from pawl.app.reporting.status import problems
+from pawl.cli.status_tables import render
 from pawl.core.rules.diagnosis import can_version_help, describe, diagnose
+from pawl.output.plain_console import PlainConsole
 from support.sim.drill import API, CONTROL_PLANE, Drill
 from support.sim.harness import virtual
 from support.sim.recovery import small_drill
@@ -280,16 +283,17 @@ async def test_manifest_that_is_copied_during_a_run_prevents_the_next_stop(compo
 @virtual
 async def test_status_during_the_finalization_advises_no_rollback() -> None:
     d = Drill(workers=1)
-    shown = []
+    console = PlainConsole(file=(out := io.StringIO()), width=200)
 
     def look(_: object) -> None:
-        shown.extend(problems(d.cluster.state(), d.cluster.config.policy.limits))
+        state, config = d.cluster.state(), d.cluster.config
+        console.print(*render(state, config, problems(state, config), 0.0, ["A run is active."]))
 
     for name in CONTROL_PLANE:
         d.world.on("before", "stop", f"{name}/kubelet", look)
     await d.upgrade()
-    assert shown
-    assert [text for _, text in shown if "rollback" in text] == []
+    assert "Problems" in out.getvalue()
+    assert "rollback" not in out.getvalue()
 
 
 @virtual

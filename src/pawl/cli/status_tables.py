@@ -1,7 +1,4 @@
-"""Render the cluster state as tables, with obvious problems listed first.
-
-This module only displays the state. The plan's checks decide whether an upgrade is safe.
-"""
+"""Render the cluster state as tables, with its problems listed first."""
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
@@ -10,19 +7,15 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from pawl.core.model.actions.controllers import CONTROLLERS
+from pawl.app.reporting.status import Problems
 from pawl.core.model.facts.add_ons import KUBE_PROXY, release_of
 from pawl.core.model.facts.cluster import ClusterState, Node
 from pawl.core.model.kube.quantity import format_bytes
-from pawl.core.model.plural import abbreviate, counted
+from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.config import Config
-from pawl.core.model.settings.policy import LimitConfig
-from pawl.core.model.similar_findings import merge_unread
-from pawl.core.planning.early_emulation import next_steps
-from pawl.core.rules import diagnosis, health, skew
+from pawl.core.model.similar_findings import merge_similar, merge_unread
+from pawl.core.rules import diagnosis
 from pawl.core.rules.access_gaps import access_gaps
-from pawl.core.rules.rollback_limits import served_minors
-from pawl.core.rules.versions import skew_remedy
 from pawl.output.paragraph import Paragraph
 
 DAY = 86400.0
@@ -31,7 +24,7 @@ MAX_LISTED_WORKERS = 20
 
 
 def render(
-    state: ClusterState, config: Config, seconds: float, run: Sequence[str] = ()
+    state: ClusterState, config: Config, problems: Problems, seconds: float, run: Sequence[str] = ()
 ) -> list[RenderableType]:
     """Render the lines about an unfinished `run`, a title, the problems, and one table for each
     part of the cluster, such as etcd or the nodes, that has data."""
@@ -42,122 +35,61 @@ def render(
     )
     parts: list[RenderableType] = [Paragraph(line, "yellow") for line in run]
     parts += ["", title] if run else [title]
-    causes = diagnosis.diagnose(state)
+    causes = problems.causes
     if causes:
         lines = "\n".join(diagnosis.describe(causes)).splitlines()
         parts += ["", Text("Diagnosis", "bold"), *(Paragraph(line, "red") for line in lines)]
-    if found := [*problems(state, config.policy.limits, causes)]:
+    # An unfinished run and a diagnosis have their own next command, which comes first.
+    if lines := _problem_lines(state, problems, with_remedies=not (run or causes)):
         parts += ["", Text("Other problems" if causes else "Problems", "bold")]
-        parts += [Paragraph(line, "red") for line in _grouped(found)]
-    subjects = {subject for subject, _ in found}
-    subjects |= {f"host {host}" for cause in causes for host in cause.hosts}
-    summarized = _summarized_nodes(state, subjects)
+        parts += [Paragraph(line, "red") for line in lines]
+    if lines := [*_notes(state)]:
+        parts += ["", Text("Notes", "bold"), *(Paragraph(line, "yellow") for line in lines)]
+    names = {host for cause in causes for host in cause.hosts}
+    names |= {word for found in problems.findings for word in found.subject.split()}
+    summarized = _summarized_nodes(state, names)
     parts += [part for t in _layers(state, summarized) if t.row_count for part in ("", t)]
     if gaps := [Paragraph(str(gap), "dim") for gap in access_gaps(state, config)]:
         parts += ["", *gaps]
     return parts
 
 
-def _grouped(found: Sequence[tuple[str, str]]) -> list[str]:
-    """Return one line for the objects of one kind that have exactly the same problem."""
-    names: dict[tuple[str, str], list[str]] = defaultdict(list)
-    for subject, text in found:
-        kind, _, name = subject.rpartition(" ")
-        names[kind, text].append(name)
-    return [f"{kind} {', '.join(each)}: {text}".lstrip() for (kind, text), each in names.items()]
+def _problem_lines(state: ClusterState, problems: Problems, *, with_remedies: bool) -> list[str]:
+    """Return the unreadable sources, the findings with similar ones merged, and their remedies."""
+    unread = merge_unread(diagnosis.unexplained_sources(state, problems.causes))
+    entries = [(source, f"could not be read: {why}") for source, why in unread]
+    entries += ((f"{found.code} {found.subject}", found.message) for found in problems.findings)
+    remedies = dict.fromkeys(f.remedy for f in problems.findings if with_remedies and f.is_blocking)
+    return [*(f"{subject}: {text}" for subject, text in merge_similar(entries)), *remedies]
 
 
-def problems(
-    state: ClusterState, limits: LimitConfig, causes: Sequence[diagnosis.Cause] = ()
-) -> Iterator[tuple[str, str]]:
-    """Yield (object, description) for each problem that is not part of the diagnosis `causes`:
-    unreadable sources, and then unhealthy objects."""
-    diagnosed = {(host, cause.component) for cause in causes for host in cause.hosts}
-    paths = {(host, cause.path) for cause in causes for host in cause.hosts}
-    has_outage = any(cause.is_outage for cause in causes)
-    for source, problem_text in merge_unread(diagnosis.unexplained_sources(state, causes)):
-        yield source, f"could not be read: {problem_text}"
-    for each in health.problems(state):
-        if causes and each.status != "unknown" and not each.is_planned:
-            diagnosed.add((each.host, each.component))
-        elif (each.host, each.component) not in diagnosed and (state.has_api or not has_outage):
-            yield each.subject, each.evidence
-    for m in state.members:
-        label = f"etcd member {m.name or m.member_id}"
-        if m.learner:
-            yield label, "is a non-voting learner"
-    for b in state.balancer:
-        if b.admin != "ready" or (b.check != "up" and (b.host, health.API_SERVER) not in diagnosed):
-            yield f"load balancer member {b.name}", f"admin state {b.admin}, check {b.check}"
-    for component in () if has_outage else sorted({c.component for c in state.controllers}):
-        if not any(c.leader for c in state.controllers if c.component == component):
-            yield component, "no instance holds its lease"
-    # While a finalization passes over the API servers, only some of them emulate.
-    is_uniform = len(set(served_minors(state).values())) == 1
-    if is_uniform and (early := skew.nodes_ahead_of_emulation(state)):
-        problem_text = "newer than the emulated version, which the version skew policy forbids"
-        yield f"node {abbreviate(early)}", f"{problem_text}. {next_steps(state)}"
-    elif violations := skew.skew_violations(state, grouped=True):
-        # A cause in the diagnosis has its own advice, which comes first.
-        advice = () if causes else (skew_remedy(state),)
-        yield from (("version skew", text) for text in (*violations, *advice))
-    for n in state.nodes:
-        if not n.ready and (n.host, "kubelet") not in diagnosed:
-            yield f"node {n.name}", "not Ready"
-        for condition in n.conditions:
-            yield f"node {n.name}", f"condition {condition}"
-        if n.unschedulable:
-            yield f"node {n.name}", f"cordoned by {n.cordoned_by or 'someone other than pawl'}"
-    for h in state.hosts:
-        for installed in (it for it in h.installed if (h.name, it.component) not in diagnosed):
-            if installed.component not in (*health.COMPONENTS, *CONTROLLERS):
-                found = health.assess(state, h.name, installed.component)
-                if installed.state == "failed" or found.is_crashing or found.status == "unstable":
-                    evidence = "has failed" if installed.state == "failed" else found.evidence
-                    yield f"host {h.name}", f"{installed.component} {evidence}"
-            running, selected = installed.running_version, installed.selected_version
-            if running and selected and installed.version != selected:
-                yield f"host {h.name}", f"{installed.component} would restart as {selected}"
-        if h.clock_offset is not None and abs(h.clock_offset) > limits.clock_offset:
-            yield f"host {h.name}", f"clock is off by {h.clock_offset:+.1f} s"
-        for disk, free in h.disk_free.items():
-            if free < limits.disk_free_bytes:
-                yield f"host {h.name}", f"{format_bytes(free)} free on {disk}"
-        for path, component in h.missing.items():
-            if (h.name, path) not in paths:
-                yield f"host {h.name}", f"{component} needs {path}, which does not exist"
-        for problem in (p for p in h.startup_problems if (h.name, p.path) not in paths):
-            yield f"host {h.name}", f"{problem.component}, {problem.path}: {problem.detail}"
-        for certificate in (c for c in h.certificates if (h.name, c.where) not in paths):
-            days = (certificate.not_after - state.taken_at) / DAY
-            if certificate.needs_renewal(state.taken_at, limits.certificate_days):
-                yield (
-                    f"host {h.name}",
-                    f"certificate {certificate.where} ({certificate.subject}) "
-                    + (f"expires in {counted(round(days), 'day')}" if days > 0 else "has expired"),
-                )
+def _notes(state: ClusterState) -> Iterator[str]:
+    """Yield what the state reports about cordons, machine groups and applications. Whether it
+    matters depends on the plan."""
+    if cordoned := [node.name for node in state.nodes if node.unschedulable]:
+        yield f"node {abbreviate(cordoned)}: is cordoned"
     for group in state.groups:
-        yield from ((f"group {group.name}", problem.message) for problem in group.problems)
+        yield from (f"group {group.name}: {problem.message}" for problem in group.problems)
     for api in state.unavailable_apis:
-        yield f"APIService {api.name}", f"unavailable: {api.problem}"
+        yield f"APIService {api.name}: unavailable: {api.problem}"
     for w in state.workloads:
         if w.ready < w.desired:
-            yield f"{w.kind} {w.namespace}/{w.name}", f"{w.ready} of {w.desired} ready"
+            yield f"{w.kind} {w.namespace}/{w.name}: {w.ready} of {w.desired} ready"
     for p in state.budgets:
         if p.allowed == 0 and p.expected:
             yield (
-                f"PDB {p.namespace}/{p.name}",
-                f"allows no disruptions ({p.healthy} healthy, {p.desired_healthy} required)",
+                f"PDB {p.namespace}/{p.name}: allows no disruptions ({p.healthy} healthy, "
+                f"{p.desired_healthy} required)"
             )
 
 
-def _summarized_nodes(state: ClusterState, subjects: Collection[str]) -> list[Node]:
-    """Return the workers that need no rows of their own. `subjects` are those of the problems."""
+def _summarized_nodes(state: ClusterState, names: Collection[str]) -> list[Node]:
+    """Return the workers that need no rows of their own. `names` have a problem."""
     leaving = {m.name for group in state.groups for m in group.machines if m.terminating}
     healthy = []
     for node in state.nodes:
         host = state.host(node.host)
-        has_problem = f"node {node.name}" in subjects or f"host {node.host}" in subjects
+        has_problem = node.name in names or node.host in names or node.unschedulable
         is_readable = host is not None and not host.ssh_failed and host.name not in leaving
         if is_readable and state.is_worker(node.name) and not has_problem:
             healthy.append(node)

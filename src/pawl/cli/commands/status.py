@@ -12,6 +12,7 @@ from rich.live import Live
 
 from pawl.app import wiring
 from pawl.app.cluster import Cluster
+from pawl.app.reporting.status import Problems, problems
 from pawl.app.reporting.status import status as read_status
 from pawl.app.runs.unfinished_run import describe_unfinished_run, has_journal
 from pawl.cli import exit_codes, status_tables
@@ -31,7 +32,8 @@ def status(
     """Show the live version and health of every component, querying each one directly.
 
     The output starts with the unfinished run of any workstation, and who runs it.
-    The exit code is 3 if some data could not be read.
+    The exit code is 1 if a component or node has failed or a problem blocks every upgrade, and 3
+    if some data could not be read.
 
     For example:
 
@@ -60,17 +62,23 @@ async def show(cluster: Cluster, output: Format) -> int:
     """Print the current cluster state once, and return the exit code."""
     started = time.monotonic()
     state = await read_status(cluster)
-    seconds = time.monotonic() - started
+    seconds, found = time.monotonic() - started, problems(state, cluster.config)
     if output == "table":
-        _print_tables(_console(), await _render(cluster, state, seconds))
+        _print_tables(_console(), await _render(cluster, state, found, seconds))
     else:
         sys.stdout.write(document(state, output))
-    return 0 if state.complete else exit_codes.INCOMPLETE
+    return _exit_code(state, found)
 
 
-async def _render(cluster: Cluster, state: ClusterState, seconds: float) -> Group:
+def _exit_code(state: ClusterState, found: Problems) -> int:
+    if not state.complete:
+        return exit_codes.INCOMPLETE
+    return exit_codes.FINDINGS if found.is_broken else exit_codes.DONE
+
+
+async def _render(cluster: Cluster, state: ClusterState, found: Problems, seconds: float) -> Group:
     run = await describe_unfinished_run(cluster, state)
-    return Group(*status_tables.render(state, cluster.config, seconds, run))
+    return Group(*status_tables.render(state, cluster.config, found, seconds, run))
 
 
 def _console() -> Console:
@@ -97,7 +105,7 @@ async def show_continuously(
     Tables are redrawn on a terminal and appended otherwise. JSON is printed as one document per
     line, and YAML as a stream of documents.
     """
-    state: ClusterState | None = None
+    code = exit_codes.DONE
     console = _console()
     redraws = output == "table" and console.is_terminal and not console.is_dumb_terminal
     live = Live(console=console, auto_refresh=False, screen=True) if redraws else None
@@ -106,9 +114,10 @@ async def show_continuously(
             while True:
                 started = time.monotonic()
                 state = await read_status(cluster)
-                seconds = time.monotonic() - started
+                seconds, found = time.monotonic() - started, problems(state, cluster.config)
+                code = _exit_code(state, found)
                 if output == "table":
-                    tables = await _render(cluster, state, seconds)
+                    tables = await _render(cluster, state, found, seconds)
                     if live is not None:
                         live.update(tables, refresh=True)
                     else:
@@ -121,4 +130,4 @@ async def show_continuously(
                 await anyio.sleep(interval_seconds)
     except KeyboardInterrupt, anyio.get_cancelled_exc_class():
         pass
-    return 0 if state is None or state.complete else exit_codes.INCOMPLETE
+    return code

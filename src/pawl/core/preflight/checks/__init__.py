@@ -30,9 +30,9 @@ from pawl.core.preflight.checks import (
     static_pods,
     workloads,
 )
-from pawl.core.preflight.checks.facts import CHECKS, Facts
+from pawl.core.preflight.checks.facts import CHECKS, Exempt, Facts
 
-__all__ = ["Facts", "run"]
+__all__ = ["Facts", "current_problems", "run"]
 
 SUBJECTS = (
     access,
@@ -69,4 +69,17 @@ def run(facts: Facts) -> tuple[Finding, ...]:
     for check, exempt in CHECKS.items():
         if exempt is None or facts.kind not in exempt.kinds:
             found.update(check(facts))
+    return _ordered(found)
+
+
+def current_problems(facts: Facts) -> tuple[Finding, ...]:
+    """Return the blockers of every check, and the other findings about the present state."""
+    found: set[Finding] = set()
+    for check, exempt in CHECKS.items():
+        is_current = exempt in (None, Exempt.SYMPTOM, Exempt.RUNNING_CLUSTER)
+        found.update(f for f in check(facts) if is_current or f.is_blocking)
+    return _ordered(found)
+
+
+def _ordered(found: set[Finding]) -> tuple[Finding, ...]:
     return tuple(sorted(found, key=lambda f: (f.severity.rank, f)))
