@@ -1,12 +1,13 @@
 # Each target installs its prerequisites first (tools/setup), and may be interrupted and run again.
 
-.PHONY: help setup demo demo-gitops test test-cluster test-extended release-shards mutants docs dist pages golden pictures bench clean
+.PHONY: help setup demo demo-gitops test test-sim test-cluster test-extended release-shards mutants docs dist pages golden pictures bench clean
 
 help:
 	@echo "make demo    create a real cluster, rehearse and run its upgrade, print the report (FROM=1.37 TO=1.38)"
 	@echo "make demo-gitops  upgrade dev and prod through pull requests, then roll back with a revert"
-	@echo "make test    run the static checks and the tests that need only Python"
-	@echo "make test-cluster  run the tests with real software and clusters (needs root)"
+	@echo "make test    run the static checks, the unit and safety tests, and the golden upgrades"
+	@echo "make test-sim  run the simulator and property tests"
+	@echo "make test-cluster  run the tests with real software and clusters, and those of test-sim (needs root)"
 	@echo "make test-extended SHARD=NAME  run one shard of the remaining tests, or list the shards"
 	@echo "make release-shards  list the shards that a release requires and that have not passed on this source"
 	@echo "make mutants  check that the tests detect a broken safety rule (ONLY=health for one suite or module)"
@@ -29,6 +30,9 @@ demo-gitops:
 
 test:
 	tools/setup python tools/check test
+
+test-sim:
+	tools/setup python tools/check sim
 
 test-cluster:
 	tools/setup test tools/check cluster

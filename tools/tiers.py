@@ -1,4 +1,4 @@
-"""Which tests `make test`, `make test-cluster` and each shard of `make test-extended` run.
+"""Which tests `make test`, `make test-sim`, `make test-cluster` and each extended shard run.
 
 tools/check runs a tier. tests/unit/tools/test_tiers.py checks that every test belongs to one.
 As a script, this module validates a shard's name, so that a typo installs nothing. With
@@ -30,6 +30,7 @@ class Tier(NamedTuple):
         suites: Tests that create no lab. Each suite is distributed over all CPUs.
         exclusive_labs: Lab tests that measure user impact, and therefore run one at a time.
         parallel_labs: Lab tests that mostly wait, slowest first. Several run at once.
+        background: Tests that need only Python. They use the CPU time that the parallel labs leave.
         artifacts: The argument of tools/artifacts, or "" if the tier needs no binaries.
         newest: Whether to use the newest Kubernetes releases (tests/support/versions.py).
         covers: The entries of the README's support table (support_table.py) that the shard tests
@@ -41,10 +42,15 @@ class Tier(NamedTuple):
     suites: tuple[Suite, ...] = ()
     exclusive_labs: tuple[Suite, ...] = ()
     parallel_labs: tuple[Suite, ...] = ()
+    background: tuple[Suite, ...] = ()
     artifacts: str = "lab"
     newest: bool = True
     covers: tuple[str, ...] = ()
     tester_input: str = ""
+
+    @property
+    def all_suites(self) -> tuple[Suite, ...]:
+        return (*self.suites, *self.exclusive_labs, *self.parallel_labs, *self.background)
 
 
 def _labs(*names: str) -> tuple[Suite, ...]:
@@ -102,29 +108,37 @@ def _campaign(seeds: tuple[int, ...], *other_tests: str) -> dict[str, Tier]:
     return {name: tier}
 
 
-_UNMEASURED = ("tests/sim", "tests/property", "tests/unit", "tests/web")
-_PYTHON_ONLY = (*_UNMEASURED, "tests/safety")
+_FAST = ("tests/unit", "tests/web")
+_SIMULATED = ("tests/property", "tests/sim")
+_PYTHON_ONLY = (*_SIMULATED, *_FAST, "tests/safety")
 _REAL_SOFTWARE = ("tests/conformance", "tests/security")
 _REHEARSAL_INCIDENTS = "tests/slow/test_rehearsal_incidents.py"
 _ETCD_FAULTS = _labs("faults_etcd", "faults_replace")
 
 SAFETY = Suite("safety", ("tests/safety",), "not system and not full")
 """The tests that must take every branch of the safety modules (`tool.coverage` in pyproject.toml).
-Measuring that doubles a test's duration, so they run in a process of their own."""
+Other tests must not count, so these run in a process of their own."""
 TEST = Tier(
-    "Static checks, and the tests that need only Python",
-    suites=(Suite("python", _UNMEASURED, SAFETY.markers), SAFETY),
+    "Static checks, the unit, web and safety tests, and the golden upgrades",
+    suites=(Suite("python", ("tests/sim/test_golden.py", *_FAST), SAFETY.markers), SAFETY),
+    artifacts="",
+    newest=False,
+)
+SIM = Tier(
+    "The simulator and property tests",
+    suites=(Suite("simulations", _SIMULATED, SAFETY.markers),),
     artifacts="",
     newest=False,
 )
 CLUSTER = Tier(
-    "Conformance, security and browser tests, and faults during kubeadm and etcd upgrades",
+    "Conformance, security, browser and simulator tests, and kubeadm and etcd upgrades with faults",
     suites=(
         Suite("system", _PYTHON_ONLY, "system"),
         Suite("conformance", ("tests/slow", *_REAL_SOFTWARE), "not full"),
     ),
-    exclusive_labs=_labs("kubeadm_resume"),
+    exclusive_labs=_labs("kubeadm_resume", "applications"),
     parallel_labs=_ETCD_FAULTS,
+    background=SIM.suites,
     artifacts="cluster",
     newest=False,
 )
@@ -148,12 +162,6 @@ SHARDS = {
     **_recent_versions(),
     **_kubeadm_rollback("1.30", "1.31"),
     **_kubeadm_rollback("1.33", "1.34"),
-    "applications": Tier(
-        "A broken pod network, and drains of a slow StatefulSet and of single pods",
-        exclusive_labs=_labs("applications"),
-        artifacts="cluster",
-        newest=False,
-    ),
     "mixed-states": Tier(
         "pawl finishes two partial manual upgrades to 1.34, and rolls back an upgrade by kubeadm",
         exclusive_labs=_labs("mixed_states"),
@@ -422,7 +430,7 @@ SHARDS = {
         artifacts="",
     ),
     "sweeps": Tier(
-        "The simulated crashes, errors and rollbacks of which `make test` runs a sample",
+        "The simulated crashes, errors and rollbacks of which `make test-sim` runs a sample",
         suites=(Suite("sweeps", _PYTHON_ONLY, "full"),),
         artifacts="",
         newest=False,
@@ -437,7 +445,7 @@ SHARDS = {
         artifacts="",
     ),
 }
-TIERS = {"test": TEST, "cluster": CLUSTER, "conformance": CONFORMANCE, **SHARDS}
+TIERS = {"test": TEST, "sim": SIM, "cluster": CLUSTER, "conformance": CONFORMANCE, **SHARDS}
 
 WEEKLY = ("sweeps", "simulator")
 """The shards that need only Python, which the scheduled workflow runs every week."""

@@ -1,4 +1,4 @@
-# Runs `make test`, the conformance and security tests, `make demo`, and the tests
+# Runs `make test`, `make test-sim`, the conformance and security tests, `make demo`, and the tests
 # of the workstation's code on macOS.
 name: pull request
 on:
@@ -19,7 +19,7 @@ jobs:
       - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
         with:
           python-version-file: .python-version
-      - run: make test
+      - run: make test test-sim
   adapters:
     name: conformance and security tests
     runs-on: ubuntu-latest

@@ -21,7 +21,7 @@ jobs:
           python-version-file: .python-version
       - name: Check that the tag matches the package version
         run: test "$GITHUB_REF_NAME" = "v$(tools/setup python hatchling version)"
-      - run: make test
+      - run: make test test-sim
       - name: Install the wheel into a clean environment and run the demo
         run: tools/setup python python -m pytest -q tests/slow/test_distribution.py
       - run: make dist

@@ -73,7 +73,7 @@ SAMPLE = (
     "stacked-patch-etcd2-refuses-fault-promoted",
     "stacked-repair-nodes-empty-alone-start",
 )
-"""The cases that `make test` runs."""
+"""The cases that `make test-sim` runs."""
 
 
 def cases() -> list[str]:

@@ -1,4 +1,4 @@
-"""Splits an exhaustive test: `make test` runs a sample, and the `sweeps` shard runs the rest."""
+"""Splits an exhaustive test: CI runs a sample, and the `sweeps` shard runs the rest."""
 
 from collections.abc import Collection
 
@@ -11,7 +11,7 @@ def full(*values: object) -> object:
 
 
 def sampled(names: Collection[str], *sample: str) -> list[object]:
-    """Return a case for each name. `make test` runs only the names in `sample`."""
+    """Return a case for each name. CI runs only the names in `sample`."""
     assert set(sample) <= set(names)
     return [name if name in sample else full(name) for name in names]
 

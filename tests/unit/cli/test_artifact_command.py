@@ -20,6 +20,7 @@ class Pawl:
         self._environment = {
             "PATH": "/usr/bin:/bin",
             "PYTHONPATH": str(ROOT / "src"),
+            "PYTHONPYCACHEPREFIX": sys.pycache_prefix or "",
             "HOME": str(cache.parent),
             "PAWL_CACHE": str(cache),
             "PAWL_KUBERNETES_RELEASES": nowhere,

@@ -1,35 +1,49 @@
 """Every test belongs to a tier, every shard has a schedule, and only a stall repeats a part."""
 
+import os
 import re
 import runpy
 from collections import Counter
+from collections.abc import Iterable
 from datetime import date, timedelta
 from pathlib import Path
 from typing import get_args
 
 import pytest
 from shard_records import read_records
-from tiers import REQUIRED, ROTATION_WEEKS, SHARDS, TIERS, WEEKLY, scheduled_shards
+from tiers import (
+    CLUSTER,
+    REQUIRED,
+    ROTATION_WEEKS,
+    SHARDS,
+    SIM,
+    TEST,
+    TIERS,
+    WEEKLY,
+    Suite,
+    Tier,
+    scheduled_shards,
+)
 
 from lab.spec import Layout
 from lab.versions import RECENT_UPGRADES
 from pawl.core.model.version_table import NEWEST_TESTED
 from support.paths import ROOT, TESTS
 
-SUITES = [s for t in TIERS.values() for s in (*t.suites, *t.exclusive_labs, *t.parallel_labs)]
+SUITES = [suite for tier in TIERS.values() for suite in tier.all_suites]
 
 
-def marker_expressions(module: Path) -> set[str]:
+def marker_expressions(module: Path, suites: Iterable[Suite]) -> set[str]:
     """Return the marker expressions of the suites that include a test module."""
     return {
         suite.markers
-        for suite in SUITES
+        for suite in suites
         if any(module.is_relative_to(ROOT / path.partition("::")[0]) for path in suite.paths)
     }
 
 
 def is_covered(module: Path) -> bool:
-    expressions = marker_expressions(module)
+    expressions = marker_expressions(module, SUITES)
     exclusions = [re.findall(r"not (\w+)", e) for e in expressions if e.startswith("not ")]
     return "" in expressions or any(
         all(
@@ -42,6 +56,22 @@ def is_covered(module: Path) -> bool:
 
 def test_every_test_module_belongs_to_a_tier() -> None:
     assert [str(m) for m in TESTS.rglob("test_*.py") if not is_covered(m)] == []
+
+
+@pytest.mark.parametrize("tiers", [(TEST, CLUSTER), (TEST, SIM)], ids=["CI", "pull request"])
+def test_every_python_test_runs_before_a_merge(tiers: tuple[Tier, ...]) -> None:
+    suites = [suite for tier in tiers for suite in tier.all_suites]
+    for directory in TESTS.iterdir():
+        if directory.name not in ("conformance", "lab", "security", "slow"):
+            for module in directory.rglob("test_*.py"):
+                assert "not system and not full" in marker_expressions(module, suites), module
+
+
+def test_background_part_has_a_lower_priority_and_keeps_its_arguments(tmp_path: Path) -> None:
+    tool, log = runpy.run_path(str(ROOT / "tools/check")), tmp_path / "two words"
+    part = "part", ("sh", "-c", 'nice >"$0"', str(log))
+    tool["Check"]().run([tool["at_low_priority"](part)])
+    assert int(log.read_text()) == min(os.nice(0) + 10, 19)
 
 
 def test_every_path_of_a_tier_exists() -> None:
@@ -90,8 +120,8 @@ def test_newest_tested_version_has_recorded_runs() -> None:
 
 def slow_modules(shard: str) -> list[Path]:
     """Return a shard's test modules in tests/lab and tests/slow."""
-    tier, modules = SHARDS[shard], []
-    for suite in (*tier.suites, *tier.exclusive_labs, *tier.parallel_labs):
+    modules = []
+    for suite in SHARDS[shard].all_suites:
         for name in suite.paths:
             if name.startswith(("tests/lab/", "tests/slow/")):
                 path = ROOT / name.partition("::")[0]

@@ -4,6 +4,7 @@ import ast
 import json
 import re
 from collections.abc import Iterator
+from functools import cache
 from types import SimpleNamespace
 from typing import Any
 
@@ -33,9 +34,14 @@ def calls() -> Iterator[tuple[str, str]]:
                 yield str(service.value), str(operation.value)
 
 
+@cache
+def service_model(service: str) -> Any:
+    return get_session().get_service_model(service)
+
+
 def action(service: str, operation: str) -> str:
     """Return the IAM action name of an operation, using botocore's service model."""
-    names = get_session().get_service_model(service).operation_names
+    names = service_model(service).operation_names
     (name,) = [n for n in names if xform_name(n) == operation]
     return f"{SERVICES.get(service, ELB_SERVICE)}:{name}"
 
@@ -105,7 +111,7 @@ def test_transient_errors_are_classified_as_temporary() -> None:
     """Auto Scaling rejects a change while the previous change is in progress."""
     transient = set[str]()
     for service, operation in calls():
-        model = get_session().get_service_model(service)
+        model = service_model(service)
         (name,) = [n for n in model.operation_names if xform_name(n) == operation]
         for error in model.operation_model(name).error_shapes:
             status = error.metadata["error"]["httpStatusCode"]
