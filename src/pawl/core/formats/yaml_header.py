@@ -12,9 +12,9 @@ from dataclasses import dataclass
 _AFTER = (b"", b" ", b"\t", b"\r", b"\n")
 """The bytes that may follow the `---` document separator; b"" is the end of the data."""
 
-_VALUE = rb"""[ \t]*:[ \t]+["']?([^\s"'#{}&*!|>\\]++)(?=["'\s]|\Z)"""
+_VALUE = rb"""[ \t]*:[ \t]+["']?([^\s"'#{}&*!|>\\]++)(?=["'\s]|\Z)(?!\s*\n +\w)"""
 r"""Matches a simple YAML scalar that can be read without a parser. Values such as "batch\\/v1beta1"
-or batch/{{ .v }} need full parsing."""
+or batch/{{ .v }} need full parsing, and so does a value that continues on an indented line."""
 
 _API = re.compile(rb"""^(?:apiVersion|"apiVersion"|'apiVersion')""" + _VALUE, re.M)
 _KIND = re.compile(rb"""^(?:kind|"kind"|'kind')""" + _VALUE, re.M)

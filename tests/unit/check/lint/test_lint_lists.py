@@ -1,7 +1,7 @@
 """A List that is read item by item gives the same results as a full parse, and as documents."""
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from pawl.check.adapters.manifests.linting import Linter
@@ -76,6 +76,7 @@ FRAGMENTS = [
 
 @settings(max_examples=400, deadline=None, derandomize=True)
 @given(st.lists(st.tuples(st.integers(0, 16), st.sampled_from(FRAGMENTS)), max_size=4))
+@example([(4, b"    text")])
 def test_an_irregular_or_broken_list_has_the_results_of_a_full_parse(insertions) -> None:
     lines = as_list([SERVICE, CRONJOB, SERVICE]).split(b"\n")
     for position, fragment in insertions:
