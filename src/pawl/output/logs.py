@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
+from functools import lru_cache
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
 from urllib.parse import quote
@@ -27,6 +28,11 @@ _CURRENT_LOG: ContextVar[logging.Handler | None] = ContextVar("current_log", def
 upgrade many clusters."""
 
 
+@lru_cache(maxsize=1)  # The file handler formats each record twice, first to measure it.
+def _printable(message: str) -> str:
+    return escape_controls(redact(message)).replace("\n", "\n    | ")
+
+
 class _Formatter(logging.Formatter):
     """Formats a log record, redacting secrets and escaping control characters. Only the record's
     first line starts with a timestamp."""
@@ -34,8 +40,7 @@ class _Formatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         timestamp = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(record.created))
         level = "TRACE" if record.levelno < READ else record.levelname
-        message = escape_controls(redact(super().format(record)[:MAX_RECORD_LENGTH]))
-        message = message.replace("\n", "\n    | ")
+        message = _printable(super().format(record)[:MAX_RECORD_LENGTH])
         return f"{timestamp}.{int(record.msecs):03d}Z {level:<5} {record.name} {message}"
 
 

@@ -9,6 +9,7 @@ import asyncio
 import inspect
 import io
 import json
+import os
 import shlex
 import shutil
 import tempfile
@@ -68,7 +69,8 @@ class Drill:
         self.log: list[str] = []
         self.rejects_pods: Callable[[], bool] = lambda: False
         self.world.pods.rejects_pods = lambda: self.rejects_pods()
-        self._root = Path(tempfile.mkdtemp(prefix="pawl-drill-"))
+        parent = os.environ.get("TEST_JOURNALS")  # tools/check selects a directory in memory
+        self._root = Path(tempfile.mkdtemp(prefix="pawl-drill-", dir=parent))
         weakref.finalize(self, shutil.rmtree, self._root, ignore_errors=True)
 
     def workstation(self, name: str = "first") -> Path:
