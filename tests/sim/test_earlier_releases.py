@@ -12,6 +12,7 @@ from pawl.cli import exit_codes
 from pawl.core.adapters.store import SqliteJournal
 from pawl.core.model.actions import KINDS
 from pawl.core.model.events import Detail
+from pawl.core.model.findings import Code, Trait
 from pawl.core.model.plan import digest_of
 from support.sim.drill import API, NEW, OLD, Drill
 from support.sim.harness import virtual
@@ -19,6 +20,12 @@ from support.sim.saved_runs import RELEASES, load_run
 from support.sites import RecordingLauncher, signed_in_client
 
 COMPONENTS = (API, "kube-controller-manager", "kube-scheduler", "kubelet")
+TASKS = {
+    "kubeadm": ["Record Kubernetes"],
+    "groups": ["Record Kubernetes", "Remove the waivers"],
+    "unfinished": ["Finish the run", "Revert the temporary changes"],
+}
+"""The follow-up tasks that each release printed for its own saved runs."""
 each_release = pytest.mark.parametrize("release", RELEASES)
 
 
@@ -65,6 +72,11 @@ async def test_saved_run_is_listed_and_reported(release: str, name: str) -> None
     await drill.pawl(f"report {run} -o json")
     report, _ = json.JSONDecoder().raw_decode(drill.out)  # Standard error follows it.
     assert (report["outcome"] == "done") == (name != "unfinished")
+    expected = [*TASKS[name], "Protect the etcd snapshots"]
+    if name == "kubeadm":
+        expected += ["package repository" if release in ("0.4.0", "0.5.0") else "imageTag"]
+    assert [task for task in expected if task not in " ".join(report["follow_ups"])] == []
+    assert len(report["follow_ups"]) == len(expected)
     assert await drill.pawl(f"report {run}") != exit_codes.ERROR
     assert OLD in drill.out
     assert NEW in drill.out
@@ -105,6 +117,13 @@ async def test_unfinished_run_of_the_format_without_a_kind_is_resumed() -> None:
     assert await drill.pawl(f"approve {plan.digest} {approvals}") == 0
     assert await drill.pawl(f"run {run}") == 0
     assert_in_service(drill, NEW)
+
+
+@pytest.mark.parametrize(
+    "code", ["B010", "C014", "E025", "H015", "H017", "N010", "U008", "U009", "U021"]
+)
+def test_warning_that_a_release_listed_as_a_task_remains_one(code: str) -> None:
+    assert f"PAWL-{code}" in Code.having(Trait.LASTING)
 
 
 @virtual

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from pawl.core.model.actions import SetEtcdTag, UpdateInventory
+from pawl.core.model.actions import SetEtcdTag, UpdateInventory, UpgradeNode
 from pawl.core.model.actions.spread import LOST_SPREAD
 from pawl.core.model.commands import suggestion
 from pawl.core.model.events import (
@@ -18,9 +18,10 @@ from pawl.core.model.events import (
 )
 from pawl.core.model.facts.kubespray import INVENTORY_UPDATED
 from pawl.core.model.findings import Severity, Trait
-from pawl.core.model.plan import Plan
+from pawl.core.model.plan import SCHEMA_WITHOUT_KIND, Plan
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.similar_findings import merge_similar
+from pawl.core.model.version import minor_of
 from pawl.core.report.incidents import incidents
 from pawl.core.report.story import Story
 from pawl.core.report.temporary_changes import TemporaryChangeRow
@@ -183,6 +184,15 @@ def _after_completion(plan: Plan) -> Iterator[str]:
             yield (
                 "If you next upgrade with kubeadm, and it installs a newer etcd than "
                 f"{action.image_tag}, first remove etcd.local.imageTag from kubeadm-config."
+            )
+    # Before pawl 0.6.0, a plan had no step for the package sources.
+    if plan.schema <= SCHEMA_WITHOUT_KIND and not plan.kubespray_inventory:
+        minors = {minor_of(version) for version in plan.source.versions.get("kubelet", ())}
+        minor = minor_of(target.kubernetes)
+        if minors != {minor} and any(isinstance(s.action, UpgradeNode) for s in plan.steps):
+            yield (
+                f"If the kubelets come from packages, point the Kubernetes package repository on "
+                f"each host at v{minor} (in /etc/apt/sources.list.d or /etc/yum.repos.d)."
             )
     if plan.releases and not plan.kubespray_inventory:
         versions = " and ".join(f"{name} {version}" for name, version in plan.releases.items())
