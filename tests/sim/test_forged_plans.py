@@ -108,6 +108,15 @@ async def test_forged_plans_are_refused_before_anything_changes() -> None:
         assert (cluster.world.changes, cluster.journal.runs()) == ([], ()), name
 
 
+@virtual
+async def test_refusal_of_another_versions_plan_names_that_version() -> None:
+    cluster = new_cluster()
+    older = replace(without(await plan(cluster.session(), ETCD), Soak), pawl_version="0.5.0")
+    with pytest.raises(Refused, match=r"PAWL-P006 .* made by pawl 0\.5\.0") as refused:
+        await run_elsewhere(cluster, older.with_digest())
+    assert "edited" not in str(refused.value)
+
+
 @pytest.mark.parametrize("same_machine", [True, False])
 @virtual
 async def test_plan_made_with_a_laxer_policy_is_refused(same_machine: bool) -> None:

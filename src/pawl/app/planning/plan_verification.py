@@ -22,6 +22,7 @@ from pawl.core.engine import plan_records
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code
+from pawl.core.model.pawl_version import __version__
 from pawl.core.model.plan import ForeignPlan, Plan
 from pawl.core.model.text import single_line
 from pawl.core.model.version import Version
@@ -71,20 +72,31 @@ async def verified_plan(
             "this machine now refuses to plan an upgrade to the same target. Fix the following "
             "errors, then run `pawl run` again."
         )
+        summary = f"{summary} {_other_pawl(plan)}".rstrip()
         raise Refused([summary, *refused.reasons, *_data_mismatch(plan)]) from None
     if len(own.steps) == 1:  # the cluster has reached the target; only the final check is left
         return replace(own, digest=plan.digest)
     accepted = waivers.load(cluster.config.findings.waivers, skip_invalid=True).by_code
     if found := differences(plan, own, state, accepted):
         command = "pawl rollback" if plan.is_rollback else plan.target.command
+        cause = _other_pawl(plan) or (
+            "The cluster or the configuration has changed since the plan was made, or it was "
+            "edited."
+        )
         reason = (
             f"{Code.UNVERIFIED_PLAN} plan {plan.digest[:12]}: this machine's planner and pawl.yaml "
-            f"produce a different plan. {' '.join(found[:MAX_LISTED_DIFFERENCES])} The cluster or "
-            "the configuration has changed since the plan was made, or it was edited. "
+            f"produce a different plan. {' '.join(found[:MAX_LISTED_DIFFERENCES])} {cause} "
             f"Make a new plan with `{command}`."
         )
         raise Refused([single_line(reason), *_data_mismatch(plan)])
     return plan
+
+
+def _other_pawl(plan: Plan) -> str:
+    """Return a sentence that names the pawl that made a plan, unless it is this one."""
+    if plan.pawl_version == __version__:
+        return ""
+    return f"It was made by pawl {plan.pawl_version}, and this is pawl {__version__}."
 
 
 def _data_mismatch(plan: Plan) -> list[str]:
