@@ -71,6 +71,9 @@ def saved_state(path: Path) -> ClusterState:
         iso_date(state.taken_at)
     except (OSError, msgspec.MsgspecError, ValueError, OverflowError, RecursionError) as error:
         raise ConfigError(str(path), [f"not a saved state: {error}"]) from error
+    if not (state.hosts or state.nodes or state.api_servers or state.members):
+        problem = "contains no host or component; save the state again: pawl status -o json"
+        raise ConfigError(str(path), [problem])
     versions = [
         *((f"etcd member {m.name}", m.version) for m in state.members),
         *((f"kube-apiserver at {a.host}", a.version) for a in state.api_servers),

@@ -109,6 +109,15 @@ async def test_disabled_audit_logging_is_reported_as_a_note(server: SshConfig) -
     assert isinstance(note, ScanNote)
 
 
+@pytest.mark.parametrize("text", ["", '2026-11-23T10:00:00Z AUDIT: id="1" method="get"\n'])
+async def test_log_without_json_records_gets_a_note(
+    server: SshConfig, tmp_path: Path, text: str
+) -> None:
+    (tmp_path / "audit.log").write_text(text)
+    *_, note = await read(server, str(tmp_path / "audit.log"))
+    assert isinstance(note, ScanNote)
+
+
 async def test_unreachable_host_is_reported_as_unavailable(
     server: SshConfig, tmp_path: Path
 ) -> None:

@@ -231,6 +231,39 @@ def test_endless_device_is_refused():
         waivers.load("", Path("/dev/zero"))
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        '{"etcd": "3.7.5", "cilium": "1.18.2"}',
+        '{"etcd": "3.7.5", "istio": "1.30.0", "kubernetes_version": null}',
+        '{"kubernetes": "1.37.3", "helm_version": "3.7.5", "etcd_count": 3}',
+    ],
+)
+def test_versions_of_other_software_are_ignored(text):
+    assert len(versions_file.parse(text, "versions.json")) == 1
+
+
+@pytest.mark.parametrize("text", ["", "\ufeff\r\n", "---\n# a\n", "Error: no chart\n", "{}"])
+@pytest.mark.parametrize("named", ["a.yaml", ".", "beside a manifest"])
+def test_input_without_objects_never_passes_in_silence(tmp_path, text, named):
+    (tmp_path / "a.yaml").write_text(text)
+    if named == "beside a manifest":
+        (tmp_path / "b.yaml").write_text(CRON_JOB)
+    linter = Linter(ManifestChecker(default_release_data(), "1.37"))
+    linter.named(str(tmp_path / named if named == "a.yaml" else tmp_path))
+    is_empty = not text.strip("\ufeff\r\n")
+    fails = named == "." or (is_empty and named == "a.yaml")
+    assert bool(linter.not_read) is fails
+    assert fails or bool(linter.notes) is (is_empty or named == "a.yaml")
+
+
+@pytest.mark.parametrize("group", ["rule: []", "rules: [{Alert: A}]", "rules: [{record: a}]"])
+def test_rule_file_without_alerts_is_an_error(tmp_path, group):
+    (tmp_path / "a.yaml").write_text(f"groups:\n- name: a\n  {group}\n")
+    with pytest.raises(ConfigError, match="alert"):
+        load_rules([str(tmp_path / "a.yaml")])
+
+
 def test_lint_continues_after_an_oversized_file(tmp_path):
     (tmp_path / "a.json").touch()
     os.truncate(tmp_path / "a.json", 1 << 30)
@@ -290,6 +323,19 @@ def test_every_empty_optional_section_is_absent(tmp_path):
         ("main.tf", '"1.37.3"', "var.version", "line 2: pawl cannot evaluate kubernetes_v"),
         ("versions.json", "\n}", ', "kubernetes": "1.36.0"}', "sets 'kubernetes' 2 times"),
         ("versions.json", "\n}", ', "ETCD": "3.6.0"}', "did you mean `etcd`"),
+        ("versions.json", '"kubernetes"', '"kubernetes-version"', "kubernetes-version: pawl does"),
+        ("versions.json", '"kubernetes"', '"k8s"', "k8s: pawl does not read"),
+        ("versions.json", "\n}", ', "ectd": "3.7.5"}', "ectd: pawl does not read"),
+        ("versions.json", '"1.37.3"', '{"version": "1.37.3"}', "kubernetes.version: pawl does"),
+        ("terraform.tfvars", "kubernetes_v", "cluster_v", "cluster_version: pawl does not read"),
+        ("main.tf", "etcd_version", "etcdVersion", "etcdVersion: pawl does not read"),
+        ("pawl.yaml", "  port", "\tport", "line 6 contains a tab"),
+        ("pawl.yaml", "  port", "\xa0\xa0port", r"line 6: the key contains .*U\+00A0"),
+        ("pawl.yaml", "cluster: ", "cluster:\xa0", r"line 1 contains .*no-break space"),
+        ("pawl.yaml", "endpoint: ", "endpoint:\u200b", r"line 3 contains .*U\+200B"),
+        ("pawl.yaml", '"off"', "@off", "starts with @ in quotes"),
+        ("waivers.yaml", "  - code", "  \u2013 code", r"line 2 contains .*en dash"),
+        ("admin.conf", "clusters: [", "a:\n\tb: [", "line 4 contains a tab"),
     ],
 )
 def test_mistake_is_named(tmp_path, name, old, new, error):

@@ -176,6 +176,9 @@ def test_saved_state_is_planned_offline(tmp_path: Path) -> None:
             saved_state(bare)
     with pytest.raises(ConfigError, match="not a saved state"):
         saved_state(tmp_path / "missing.json")
+    bare.write_text('{"cluster": "a", "taken_at": 0}')
+    with pytest.raises(ConfigError, match="contains no host or component"):
+        saved_state(bare)
     first, *others = state.nodes
     for changed in (
         replace(state, taken_at=1e300),

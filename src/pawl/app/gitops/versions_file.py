@@ -3,8 +3,10 @@
 The file is JSON, or a Terraform file that assigns each version as a quoted string.
 """
 
+import difflib
+import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -29,6 +31,8 @@ PRODUCTS = {
 _HCL_SUFFIXES = (".tf", ".tfvars", ".tofu")
 _RELEASE_PREFIX = {"etcd": re.compile(r'"?v?3\.\d'), "kubernetes": re.compile(r'"?v?1\.\d\d')}
 """Tells a product's version from other values under its name, such as a count or a machine type."""
+_RECENT = re.compile(r'"v?1\.[3-9]\d[."]')
+"""Matches a value that is a Kubernetes version under any name. Few add-ons have such numbers."""
 
 
 def parse(text: str, source: str) -> DesiredVersions:
@@ -46,6 +50,7 @@ def parse(text: str, source: str) -> DesiredVersions:
         if not (isinstance(version, str) and is_release(version))
         and (product, version) != ("etcd", KEEP)
     ]
+    problems += _misnamed_versions(text, source, found)
     if not pinned_releases(found):
         problems.append(
             'specifies no version; set "etcd", "kubernetes" or both: {"etcd": "3.6.14"}'
@@ -102,6 +107,34 @@ def require_group_versions(
 def format_versions(versions: Mapping[str, str]) -> str:
     """Format versions for display, such as "etcd 3.6.14, kubernetes 1.37.0"."""
     return ", ".join(f"{product} {version}" for product, version in sorted(versions.items()))
+
+
+def _misnamed_versions(text: str, source: str, found: Collection[str]) -> Iterator[str]:
+    """Yield an error for each other variable that seems to hold a version which the file lacks."""
+    if source.endswith(_HCL_SUFFIXES):
+        values = [(a.name, a.expression) for a in hcl.assignments(text) if a.block != "terraform"]
+    else:
+        values = [*_json_leaves(variables.json_values(text))]
+    unmanaged = {PRODUCTS.get(name) for name, value in values if value == "null"}
+    for product in sorted({*PRODUCTS.values()} - {*found} - unmanaged):
+        for name, value in values:
+            stem = re.sub(r"[\W_]|version", "", name.lower())
+            is_similar = difflib.get_close_matches(stem, [product], cutoff=0.75)
+            is_version = _RELEASE_PREFIX[product].match(value) or value == f'"{KEEP}"'
+            if (is_similar and is_version) or (product == "kubernetes" and _RECENT.match(value)):
+                yield (
+                    f"{name}: pawl does not read this version; rename it to {product}_version, or "
+                    f"add {product}_version with the value null if it is something else"
+                )
+
+
+def _json_leaves(values: Mapping[str, Any], parent: str = "") -> Iterator[tuple[str, str]]:
+    """Yield the dotted name and the JSON text of each value that is not an object."""
+    for name, value in values.items():
+        if isinstance(value, dict):
+            yield from _json_leaves(value, f"{parent}{name}.")
+        else:
+            yield parent + name, json.dumps(value)
 
 
 def _assignments(text: str, source: str) -> list[tuple[str, Any]]:

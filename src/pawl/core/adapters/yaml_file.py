@@ -13,7 +13,13 @@ import yaml
 
 from pawl.core import user_files
 from pawl.core.adapters.typed_values import typed
-from pawl.core.documents.trees import Loader, check_nesting_depth, describe_encoding_error
+from pawl.core.documents.trees import (
+    Loader,
+    character_hint,
+    check_nesting_depth,
+    describe_encoding_error,
+    lookalike_in,
+)
 from pawl.core.formats.encrypted import encryption_notice
 from pawl.core.model.errors import ConfigError
 
@@ -73,15 +79,17 @@ def _read(path: Path, loader: type[_BaseLoader]) -> object:
     except OSError as error:
         raise ConfigError(str(path), [f"cannot be read: {error.strerror}"]) from error
     except (yaml.YAMLError, RecursionError) as error:
-        raise ConfigError(str(path), [f"is not YAML: {_describe_error(error)}"]) from error
+        raise ConfigError(str(path), [f"is not YAML: {_describe_error(error, text)}"]) from error
 
 
-def _describe_error(error: yaml.YAMLError | RecursionError) -> str:
+def _describe_error(error: yaml.YAMLError | RecursionError, text: str) -> str:
     match error:
         case yaml.MarkedYAMLError():
             mark = error.problem_mark or error.context_mark
             location = f"line {mark.line + 1}: " if mark else ""
-            return location + " ".join(word for word in (error.context, error.problem) if word)
+            problem = " ".join(word for word in (error.context, error.problem) if word)
+            is_syntax = not isinstance(error, yaml.constructor.ConstructorError)
+            return location + problem + (character_hint(error, text) if is_syntax else "")
         case yaml.reader.ReaderError():
             return describe_encoding_error(error)
         case RecursionError():
@@ -124,6 +132,9 @@ class _Loader(_BaseLoader):
         for key, _ in node.value:
             if not isinstance(key, yaml.ScalarNode):
                 raise _constructor_error("a key must be a scalar, not a list or a mapping", key)
+            # A no-break space does not indent, so it would move a setting to another section.
+            if not key.style and (character := lookalike_in(key.value)):
+                raise _constructor_error(f"the key contains {character}", key)
             if key.value in seen and key.value != "<<":
                 raise _constructor_error(f"duplicate key `{key.value}`", key)
             seen.add(key.value)

@@ -2,6 +2,7 @@
 
 import json
 import re
+import unicodedata
 from collections.abc import Callable, Iterator
 
 import msgspec
@@ -17,6 +18,10 @@ Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 """The Python implementation is only a fallback, because it used a quarter of a run's CPU time."""
 MAX_DEPTH = 200
 """Maximum nesting depth of a YAML document. A pod manifest has about ten levels."""
+_LOOKALIKE = re.compile(
+    r"[\t\u00a0\u2000-\u2015\u2018\u2019\u201c\u201d\u202f\u2060\u3000\ufeff\uff1a]"
+)
+"""The spaces, dashes, quotes and colon that web pages and word processors insert, and the tab."""
 
 
 class Unparsable(Exception):
@@ -93,7 +98,8 @@ def from_yaml(text: bytes, first_line: int = 1, key: Callable[[str], str] = str)
         raise Unparsable(str(error), error.line - first_line + 1) from error
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
-        raise Unparsable(error.problem or str(error), (mark.line if mark else 0) + 1) from error
+        problem = (error.problem or str(error)) + character_hint(error, text, first_line)
+        raise Unparsable(problem, (mark.line if mark else 0) + 1) from error
     except yaml.reader.ReaderError as error:
         line = text.count(b"\n", 0, error.position) + 1
         raise Unparsable(describe_encoding_error(error), line) from error
@@ -122,6 +128,35 @@ def check_nesting_depth(text: str | bytes) -> None:
         depth -= isinstance(event, yaml.CollectionEndEvent)
         if depth > MAX_DEPTH:
             raise yaml.YAMLError("nested too deeply")
+
+
+def character_hint(error: yaml.MarkedYAMLError, text: str | bytes, first_line: int = 1) -> str:
+    """Return a clause that names the character which may have caused a syntax error, or ""."""
+    lines = (text if isinstance(text, str) else text.decode(errors="replace")).split("\n")
+    mark = error.problem_mark or error.context_mark
+    if mark is None:
+        return ""
+    if "cannot start any token" in (error.problem or "") and mark.line < len(lines):
+        found = lines[mark.line][mark.column : mark.column + 1]
+        if found and found in "@`%":
+            return f"; put the value that starts with {found} in quotes"
+    # The parser notices a missing separator only on the following line.
+    start = error.context_mark.line if error.context_mark else mark.line
+    for index in (mark.line, mark.line - 1, start):
+        line = lines[index].partition(" #")[0] if 0 <= index < len(lines) else ""
+        if name := lookalike_in(line):
+            return f"; line {index + first_line} contains {name}"
+    return ""
+
+
+def lookalike_in(text: str) -> str | None:
+    """Describe the first character that only looks like YAML's syntax, or return None."""
+    found = _LOOKALIKE.search(text)
+    if found is None:
+        return None
+    if found[0] == "\t":
+        return "a tab, where YAML needs spaces"
+    return f"the character U+{ord(found[0]):04X} ({unicodedata.name(found[0]).lower()})"
 
 
 def describe_encoding_error(error: yaml.reader.ReaderError) -> str:

@@ -847,7 +847,8 @@ def test_command_has_stable_exit_codes(
     Path("moved", "away").mkdir(parents=True)
     assert command("moved", kube_version="1.37") == 3
     Path("moved", "away", "values.yaml").write_text("replicas: 1\n")
-    assert command("moved", kube_version="1.37") == 0
+    assert command("moved", kube_version="1.37") == 3
+    assert command("moved/away/values.yaml", kube_version="1.37") == 0
 
 
 def test_excluded_paths_are_skipped_and_counted(

@@ -50,6 +50,9 @@ class ManifestFinder(ABC):
         self._installers: dict[str, None] = {}
         self._excluded = 0
         self._partly_encrypted: list[str] = []
+        self._without_objects: list[tuple[str, bool]] = []
+        """Each input that has no apiVersion, and whether it is empty."""
+        self._other_files: list[str] = []
 
     @abstractmethod
     def data(self, data: bytes, path: str) -> None:
@@ -58,12 +61,12 @@ class ManifestFinder(ABC):
     def named(self, *paths: str) -> None:
         """Read the paths that the user specified; "-" means standard input.
 
-        Unlike `path`, this method reports a directory that contains no manifests. In a CI job, an
-        empty directory usually means that the manifests have moved.
+        Unlike `path`, this method reports an input that contains no manifests. In a CI job, that
+        usually means that they have moved, or that the command which renders them has failed.
         """
         self._roots += [os.path.realpath(path) for path in paths if path != "-"]
         for path in paths:
-            before = self._input_count()
+            before, skipped = self._input_count(), len(self._without_objects)
             if path == "-":
                 try:
                     self.standard_input(user_files.read_standard_input(user_files.MAX_DATA_BYTES))
@@ -73,6 +76,16 @@ class ManifestFinder(ABC):
                 self.path(os.path.normpath(path))
             if before == self._input_count() and not charts.is_chart(path):
                 self._report_unreadable(path, self.empty_message)
+            elif self._input_count() - before == len(self._without_objects) - skipped > 0:
+                self._report_no_objects(path, is_blank=self._without_objects[-1][1])
+
+    def _report_no_objects(self, path: str, *, is_blank: bool) -> None:
+        if os.path.isfile(path) and not is_blank:
+            # A pre-commit hook passes every YAML file that has changed.
+            self._other_files.append(path)
+        elif not charts.is_chart(path):
+            why = "contains no Kubernetes object; the command that wrote it may have failed"
+            self._report_unreadable(path, why)
 
     def _input_count(self) -> int:
         """Return the number of inputs that have been read, excluded or reported as unreadable."""
@@ -262,6 +275,9 @@ class ManifestFinder(ABC):
                 f"{abbreviate(encrypted, 3)}: encrypted with SOPS; encrypted values were not "
                 "checked"
             )
+        empty = [path for path, is_blank in self._without_objects if is_blank]
+        if names := [p for p in map(display_path, (*self._other_files, *empty)) if p not in unread]:
+            out.append(f"{abbreviate(names, 3)}: no Kubernetes object, so nothing was checked")
         if self._excluded:
             out.append(f"{self._excluded} files and directories were skipped by --exclude")
         return tuple(out)

@@ -65,6 +65,8 @@ class ManifestReader(ManifestFinder):
             return
         if b"ENC[" in data and encryption_notice(data):
             self._partly_encrypted.append(path)
+        if _has_no_objects(data):
+            self._without_objects.append((path, not data.strip()))
         if data.lstrip()[:1] in (b"{", b"["):
             self._json(data, path)
         else:

@@ -197,7 +197,14 @@ class _OutputParser:
                     why=f"{self._calls.unparsable} audit records could not be parsed",
                 )
             )
-        return (*self._calls.facts(), *self._files, *self.missed)
+        facts = (*self._calls.facts(), *self._files, *self.missed)
+        if self._files and not (self.missed or self._records or any(f.first for f in self._files)):
+            text = (
+                f"the audit log on {self.host} has no JSON records, so clients of deprecated APIs "
+                "cannot be identified there (check the audit policy and --audit-log-format)"
+            )
+            return (*facts, ScanNote(text=text))
+        return facts
 
 
 def read_local_log(path: Path, patterns: Sequence[bytes]) -> tuple[ScanFact, ...]:

@@ -27,6 +27,7 @@ def load_rules(paths: Sequence[str], expected: Collection[str] = ()) -> tuple[Ru
     """
     rules: list[Rule] = []
     problems: list[str] = []
+    has_alerts = False
     for path in paths:
         try:
             documents = list(
@@ -46,6 +47,11 @@ def load_rules(paths: Sequence[str], expected: Collection[str] = ()) -> tuple[Ru
                 parsed = _parse_rule(rule, Path(path).name, problems)
                 if parsed is not None and parsed.name not in expected:
                     rules.append(parsed)
+                has_alerts = True
+            elif not rule.text("record"):
+                problems.append(f"{path}:{rule.line}: the rule has neither `alert` nor `record`")
+    if paths and not (has_alerts or problems):
+        problems.append("the files contain no alerting rule, so pawl would check nothing")
     if problems:
         raise ConfigError("metrics.rules", problems)
     return tuple(rules)
