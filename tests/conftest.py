@@ -68,4 +68,4 @@ def pytest_runtest_logreport(report: pytest.TestReport) -> None:
     times = os.environ.get("TEST_TIMES")
     if times and "PYTEST_XDIST_WORKER" not in os.environ:
         with open(times, "a") as file:
-            file.write(f"{report.duration:7.1f} s  {report.when} {report.nodeid}\n")
+            file.write(f"{report.duration:.4f} {report.fspath}\n")
