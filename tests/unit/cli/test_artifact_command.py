@@ -1,47 +1,48 @@
-"""`pawl artifact`, run as a subprocess."""
+"""`pawl artifact` with an empty cache and unreachable download servers."""
 
 import json
 import os
-import subprocess
-import sys
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
+from pawl.cli.main import main
 from pawl.core.adapters.artifacts.catalog import Platform
 from support.deb_packages import index, publish_packages
 from support.fake_releases import closed_port, write_binaries, write_checksum_files
-from support.paths import ROOT
+
+
+class Output(NamedTuple):
+    stdout: str
+    stderr: str
 
 
 class Pawl:
-    def __init__(self, cache: Path) -> None:
-        nowhere = closed_port()
-        self._environment = {
-            "PATH": "/usr/bin:/bin",
-            "PYTHONPATH": str(ROOT / "src"),
-            "PYTHONPYCACHEPREFIX": sys.pycache_prefix or "",
-            "HOME": str(cache.parent),
-            "PAWL_CACHE": str(cache),
-            "PAWL_KUBERNETES_RELEASES": nowhere,
-            "PAWL_ETCD_RELEASES": nowhere,
-        }
+    def __init__(self, capsys: pytest.CaptureFixture[str]) -> None:
+        self._capsys = capsys
 
-    def __call__(self, *arguments: str, code: int = 0) -> subprocess.CompletedProcess[str]:
-        result = subprocess.run(
-            [sys.executable, "-m", "pawl", "artifact", *arguments],
-            env=self._environment,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        assert result.returncode == code, result.stderr
-        return result
+    def __call__(self, *arguments: str, code: int = 0) -> Output:
+        with pytest.raises(SystemExit) as exited:
+            main(["artifact", *arguments])
+        output = Output(*self._capsys.readouterr())
+        assert exited.value.code == code, output.stderr
+        return output
 
 
 @pytest.fixture
-def pawl(tmp_path: Path) -> Pawl:
-    return Pawl(tmp_path / "cache")
+def pawl(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> Pawl:
+    """Return the command in an environment without the developer's cache, mirrors and tools."""
+    for name in [*os.environ]:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("PATH", "/usr/bin:/bin")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("PAWL_CACHE", str(tmp_path / "cache"))
+    monkeypatch.setenv("PAWL_KUBERNETES_RELEASES", closed_port())
+    monkeypatch.setenv("PAWL_ETCD_RELEASES", closed_port())
+    return Pawl(capsys)
 
 
 def test_import_then_fetch_list_and_prune(pawl: Pawl, tmp_path: Path) -> None:

@@ -125,7 +125,7 @@ def wait(_):
     time.sleep(60)
 
 signal.signal(signal.SIGINT, signal.SIG_IGN)
-main.AGAIN = 0.2
+main.INTERRUPT_RETRY_SECONDS = 0.2
 main.main([], wait)
 """
 

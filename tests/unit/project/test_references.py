@@ -210,7 +210,7 @@ def test_pool_label_must_select_a_pool(pool: str, count: int) -> None:
 @pytest.mark.parametrize("content", [None, "drop: [gates Gone]"], ids=["deleted", "invalid"])
 @virtual
 async def test_stale_names_do_not_block_a_rollback(content: str | None) -> None:
-    drill = Drill(workers=1)
+    drill = Drill(etcd=1, control_planes=1, workers=1)
     await drill.upgrade()
     with_stale_names(drill)
     drill.settings["findings"] |= {"corrections": "corrections.yaml", "addons": ["addons.yaml"]}
@@ -232,7 +232,7 @@ async def test_stale_names_do_not_block_a_rollback(content: str | None) -> None:
 
 @virtual
 async def test_broken_optional_setting_blocks_the_run_of_an_upgrade_but_not_of_a_rollback() -> None:
-    drill = Drill(workers=1)
+    drill = Drill(etcd=1, control_planes=1, workers=1)
     await drill.upgrade()
     assert await drill.pawl("plan --reboot always --out upgrade.json") == 0
     drill.settings["findings"]["corrections"] = "deleted.yaml"
