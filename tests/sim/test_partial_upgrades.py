@@ -10,6 +10,7 @@ from pawl.app.planning.goal import Goal
 from pawl.app.planning.plan import plan
 from pawl.core.decision.completion import SNAPSHOT_MAX_AGE_SECONDS
 from pawl.core.model.actions import Finalization
+from pawl.core.model.changes import ObjectUpdate
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.events import StepDone
 from pawl.core.model.facts.add_ons import at_release, release_of
@@ -23,6 +24,7 @@ from pawl.simulator.cluster import SimCluster
 from pawl.simulator.world import World
 from support.sampling import sampled
 from support.sim.drill import Drill
+from support.sim.group_runs import abort
 from support.sim.harness import build_plan, pause, resume, run_plan, virtual
 from support.sim.mixed_states import (
     NEW,
@@ -121,6 +123,42 @@ async def test_failed_kubeadm_apply_is_planned_again() -> None:
     cluster.world.on("before", "kubeadm-upgrade", f"cp-1 apply {NEW}", fail)
     assert (await run_plan(cluster, build_plan(cluster, TARGET))).outcome == "failed"
     assert f"nodes/{NEW}/kubeadm-config" in [s.id for s in build_plan(cluster, TARGET).steps]
+
+
+async def interrupted_by_pawl_0_6() -> tuple[SimCluster, Plan]:
+    """Return a run that stopped after `kubeadm upgrade apply` had overwritten the objects."""
+    cluster = behind_in("kubeadm-config")
+
+    def overwrite(world: World) -> None:
+        world.kubeadm_config = NEW
+        world.overwritten = ObjectUpdate(version=OLD, before={}, after={})
+        raise StepFailed("the connection was lost.")
+
+    cluster.world.on("before", "kubeadm-upgrade", f"cp-1 apply {NEW}", overwrite)
+    upgrade = build_plan(cluster, TARGET)
+    assert (await run_plan(cluster, upgrade)).outcome == "failed"
+    return cluster, upgrade
+
+
+@pytest.mark.parametrize(("outcome", "version"), [("done", NEW), ("aborted", OLD)])
+@virtual
+async def test_overwritten_objects_are_restored_by_a_resume_or_an_abort(
+    outcome: str, version: str
+) -> None:
+    cluster, upgrade = await interrupted_by_pawl_0_6()
+    if outcome == "aborted":
+        await abort(cluster, upgrade)
+    else:
+        assert (await run_plan(cluster, upgrade)).outcome == "done"
+    assert (cluster.world.overwritten, cluster.world.kubeadm_config) == (None, version)
+
+
+@virtual
+async def test_abort_reports_a_dead_host_that_may_have_overwritten_objects() -> None:
+    cluster, upgrade = await interrupted_by_pawl_0_6()
+    cluster.world.hosts["cp-1"].up = False
+    await abort(cluster, upgrade)
+    assert "cp-1 is unreachable. If pawl 0.6 started this run" in str(cluster.journal.entries)
 
 
 @virtual

@@ -1,4 +1,4 @@
-"""A host on which the real kubeadm runs through sshd and the guard, against a real API server."""
+"""A host on which the real kubeadm runs through sshd, against a real API server."""
 
 import asyncio
 import hashlib
@@ -18,7 +18,7 @@ from pawl.core.adapters.kube.port import ApiKube
 from pawl.core.adapters.kubeadm.port import LiveKubeadm
 from pawl.core.model.actions import AnyAction, SyncKubeadmConfig, UpgradeAddOns
 from pawl.core.model.binaries import Binaries
-from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
+from pawl.core.model.changes import ObjectUpdate
 from pawl.core.model.errors import ArtifactError
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
@@ -39,6 +39,7 @@ HOST = "admin"
 """kubeadm takes the node name from the client certificate in kubelet.conf."""
 CORE = "/api/v1/namespaces/kube-system"
 SOCKET = {"kubeadm.alpha.kubernetes.io/cri-socket": "unix:///run/crio/crio.sock"}
+ENDPOINT = {"kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint": "198.18.0.11:8443"}
 KUBELET = "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\nmaxPods: {}\n"
 NODE_LABELS = {
     "kubernetes.io/hostname": HOST,
@@ -172,13 +173,12 @@ class Node:
         await self.client.done("DELETE", f"{CORE}/secrets", None)
         await self.client.done("DELETE", f"{CORE}/pods", {"gracePeriodSeconds": 0})
         # kubeadm reads the node's address from the API server's mirror pod.
-        endpoint = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint"
         await self.put(
             f"{CORE}/pods",
             f"kube-apiserver-{HOST}",
             {"spec": {"nodeName": HOST, "containers": [{"name": "a", "image": "a"}]}},
             labels={"component": "kube-apiserver", "tier": "control-plane"},
-            annotations={endpoint: "198.18.0.11:6443"},
+            annotations=ENDPOINT,
         )
         flags = 'KUBELET_KUBEADM_ARGS="--v=2 --container-runtime=remote"\n'
         for path, text in ((KUBELET_CONFIG, KUBELET.format(99)), (kubeadm_flags.FILE, flags)):
@@ -195,11 +195,8 @@ class Node:
                     found[subject] = await self.get(subject)
         return found
 
-    async def preview(
-        self, target: str, *actions: AnyAction, ssh: bool = True
-    ) -> list[ObjectUpdate]:
-        """Return what a plan with these actions does to the objects."""
-        plan = Plan(
+    def plan(self, target: str, *actions: AnyAction) -> Plan:
+        return Plan(
             cluster="test",
             target=Target(kubernetes=target),
             source=Source(taken_at=0.0, fingerprint="", versions={}),
@@ -209,18 +206,29 @@ class Node:
             ),
             steps=tuple(Step(id=str(n), phase="add-ons", action=a) for n, a in enumerate(actions)),
         )
+
+    async def preview(
+        self, target: str, *actions: AnyAction, ssh: bool = True
+    ) -> list[ObjectUpdate]:
+        """Return what a plan with these actions does to the objects."""
+        plan = self.plan(target, *actions)
         return await self.kubeadm.preview(plan, plan.steps, [HOST] if ssh else [])
 
-    async def upgrade(self, version: str) -> list[UnannouncedChange]:
-        """Perform kubeadm's steps for a staged version, and return what pawl has restored."""
-        restored = []
+    async def upgrade(self, version: str) -> None:
+        """Perform kubeadm's steps for a staged version."""
         for action in upgrade_steps(version):
             for update in await self.preview(version, action):
                 part: Any = update.part
-                restored += await self.kubeadm.upgrade(HOST, part, self.staged[version], 1, update)
+                await self.kubeadm.upgrade(HOST, part, self.staged[version], 1, update)
                 assert await self.kubeadm.differences(update) == []
             await ApiKube(self.client).set_kubeadm_version(version)
-        return restored
+        await self.kubeadm.upgrade(HOST, "node", self.staged[version], 1)
+
+    async def run_kubeadm(self, version: str, *arguments: str) -> None:
+        """Run `kubeadm upgrade` itself, without its phases for static pods and add-ons."""
+        skipped = "--skip-phases=preflight,control-plane,addon"
+        binary = f"{self.directory}/opt/kubelet/{version}/kubeadm"
+        await self.hosts.run(HOST, [binary, "upgrade", *arguments, skipped], seconds=600)
 
 
 @asynccontextmanager
@@ -237,7 +245,8 @@ async def kubeadm_node(api: Api, tmp_path: Path) -> AsyncIterator[Node]:
         "image": "k8s.gcr.io/kube-apiserver:v1.24.0",
         "command": ["kube-apiserver", "--advertise-address=198.18.0.11", "--secure-port=8443"],
     }
-    manifest = yaml.safe_dump({"kind": "Pod", "spec": {"containers": [container]}})
+    pod = {"metadata": {"annotations": ENDPOINT}, "spec": {"containers": [container]}}
+    manifest = yaml.safe_dump({"kind": "Pod", **pod})
     (tmp_path / "manifests/kube-apiserver.yaml").write_text(manifest)
     (tmp_path / "sshd").mkdir()
     with sshd(tmp_path / "sshd") as server:

@@ -247,6 +247,9 @@ class SimKubeadm(SimPort):
 
     async def write(self, update: ObjectUpdate) -> None:
         world = await self._call_api()
+        if update is world.overwritten:
+            world.overwritten, world.kubeadm_config = None, update.version
+            return
         if update.after:
             raise StepFailed("the simulator has no saved objects to write.")
         if _start_rollout(world, update.part, update.version):
@@ -262,24 +265,24 @@ class SimKubeadm(SimPort):
         release: HostRelease,
         epoch: int,
         update: ObjectUpdate | None = None,
-    ) -> list[UnannouncedChange]:
+    ) -> None:
         world, found = await self._hosts.guarded(host, epoch)
         if found.staged.get("kubelet", {}).get(release.version) != release.files:
             raise StepFailed(f"kubeadm {release.version} is not staged on {host}.")
         target = f"{host} {part} {release.version}"
         world.trigger("before", "kubeadm-upgrade", target)
-        await self._process.spend(10.0)
+        await self._process.spend(2.0)
         world.api()
-        behind = Minor.parse(release.version) - Minor.parse(world.kubeadm_config)
-        if behind > 1:
-            raise StepFailed(f"kubeadm {release.version} supports no {world.kubeadm_config}.")
         if part == "apply":
             world.kubeadm_config = release.version
         if _start_rollout(world, part, release.version) or target not in world.configured:
             world.configured.add(target)
             world.changed("kubeadm-upgrade", target)
         world.trigger("after", "kubeadm-upgrade", target)
-        return []
+
+    async def overwritten(self, plan: Plan, host: str, version: str) -> ObjectUpdate | None:
+        world, _ = await self._hosts.reach(host)
+        return world.overwritten
 
     async def restore_cri_socket(self, host: str, node: str, epoch: int) -> None:
         world, _ = await self._hosts.guarded(host, epoch)

@@ -169,6 +169,7 @@ class World:
     """The `apiServer.extraArgs` in kubeadm-config."""
     unpullable_images: frozenset[str] = frozenset()
     """Short names of images that the registry does not have."""
+    overwritten: ObjectUpdate | None = None  # It reverts a `kubeadm upgrade apply` of pawl 0.6.
     object_updates: tuple[ObjectUpdate, ...] = ()
     """What kubeadm's dry runs show that the steps do to its objects."""
     foreign_changes: tuple[UnannouncedChange, ...] = ()

@@ -23,7 +23,6 @@ EXPECTED = {
     "kube-proxy's `minReadySeconds`": r"DaemonSet/kube-proxy \.spec\.minReadySeconds",
     "`etcd.local.imageTag`": r"ConfigMap/kubeadm-config .*(local\.imageTag|etcd-image-tag)",
     "The kubelet's `config.yaml`": r"^/var/lib/kubelet/config\.yaml \.",
-    "File modes": r"^/var/lib/kubelet/instance-config\.yaml has mode",
     "pawl's records": r"^(kube-system/ConfigMap/|/Namespace/)?pawl-",
 }
 """A pattern for each row of "Differences from kubeadm upgrade" in docs/explanation/kubeadm.md."""

@@ -27,6 +27,7 @@ KUBEADM_CONFIG, CLUSTER_CONFIGURATION = (
     "kube-system/ConfigMap/kubeadm-config",
     "ClusterConfiguration",
 )
+KUBELET_CONFIG_MAP = "kube-system/ConfigMap/kubelet-config"
 MIN_READY_SECONDS = 10
 """The minReadySeconds that pawl sets for kube-proxy's rolling update. kube-proxy has no readiness
 probe. Without this delay, the next pod would be replaced before a load balancer that checks port
@@ -55,13 +56,19 @@ KUBELET_CLIENT = _binding(
 )
 
 
-def join_bindings(minor: Minor) -> dict[str, Json]:
-    """Return the ClusterRoleBindings that the certificates of a joining control plane node need,
-    by subject. `kubeadm join` does not create them, and `kubectl logs` fails without them."""
+def needed_bindings(source: Minor, target: Minor, *, for_new_machines: bool) -> dict[str, Json]:
+    """Return the ClusterRoleBindings that the certificates of a joining control plane node need
+    after an upgrade, by subject. `kubeadm join` does not create them.
+
+    No dry run prints the first. The second is missing if new machines have a later patch release
+    of kubeadm than the dry run.
+    """
     needed = []
-    if minor == KUBEADM_CLUSTER_ADMINS_MIGRATION:
+    if target == KUBEADM_CLUSTER_ADMINS_MIGRATION or (
+        source < KUBEADM_CLUSTER_ADMINS_MIGRATION < target
+    ):
         needed.append(CLUSTER_ADMINS)
-    if minor >= KUBEADM_KUBELET_CLIENT_BINDING_SINCE:
+    if for_new_machines and target >= KUBEADM_KUBELET_CLIENT_BINDING_SINCE:
         needed.append(KUBELET_CLIENT)
     return {f"ClusterRoleBinding/{each['metadata']['name']}": each for each in needed}
 

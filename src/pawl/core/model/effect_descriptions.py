@@ -70,7 +70,7 @@ DESCRIPTIONS = {
     "hold-group": "preparing group {} for machine replacement",
     "include-in-load-balancers": "including {} in Service load balancers",
     "install-add-on": "installing {}",
-    "kubeadm-upgrade": "running kubeadm on {subject} ({details})",
+    "kubeadm-upgrade": "writing kubeadm's changes for {subject} ({details})",
     "leave-load-balancers": "draining {} from Service load balancers",
     "move-leader": "moving etcd leadership from {}",
     "publish": "publishing the {details} template of group {subject}",

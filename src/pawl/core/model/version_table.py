@@ -77,8 +77,8 @@ KUBEADM_CLUSTER_ADMINS_MIGRATION = Minor(1, 29)
 certificate from system:masters to kubeadm:cluster-admins, a group that needs a ClusterRoleBinding
 (`loadCertConfigMutators` in kubeadm/phases/certs/renewal/manager.go)."""
 KUBEADM_UPGRADE_PHASES_SINCE = Minor(1, 32)
-"""The first kubeadm minor version in which `upgrade apply` has phases, and `upgrade node` has an
-addon phase (kubernetes/kubernetes#126032)."""
+"""The first kubeadm minor version in which `upgrade apply` has phases, including bootstrap-token
+(kubernetes/kubernetes#126032)."""
 KUBEADM_V1BETA4_SINCE = Minor(1, 31)
 """The first kubeadm version that reads and stores its configuration as v1beta4
 (https://kubernetes.io/blog/2024/08/23/kubernetes-1-31-kubeadm-v1beta4/)."""
@@ -93,9 +93,6 @@ KUBEADM_LEARNER_SINCE = Minor(1, 29)
 KUBEADM_INSTANCE_CONFIG_SINCE = Minor(1, 34)
 """The first kubeadm version that moves the CRI socket from kubeadm-flags.env and a Node annotation
 to instance-config.yaml (KEP-4656). Older versions fail without the annotation."""
-KUBEADM_KUBELET_PATCHES_SINCE = Minor(1, 25)
-"""The first kubeadm version that accepts the patch target "kubeletconfiguration"
-(kubeadm/util/patches/patches.go)."""
 KUBEADM_PHASE_DRY_RUN_SINCE = Minor(1, 30)
 """The first kubeadm version with which pawl uses `init phase --dry-run`. Up to 1.25, only `init`
 has that flag, and the tests have no release between these two."""

@@ -1,13 +1,13 @@
 """Announce the files that a plan's steps change on the hosts.
 
-pawl edits only the image and the flags of a component, and kubeadm may perform only the migrations
-that are listed here. guard.sh and `adapters.kubeadm.kubelet_files` revert any other change.
+pawl edits only the image and the flags of a component, and takes only the migrations that are
+listed here from kubeadm (`adapters.kubeadm.kubelet_files`).
 """
 
 from collections.abc import Iterator
 
 from pawl.core.formats.diffs import flag_diff
-from pawl.core.model.actions import MigrateKubeletConfig, SyncKubeadmConfig, UpgradeNode
+from pawl.core.model.actions import MigrateKubeletConfig, UpgradeNode
 from pawl.core.model.actions.action import Action
 from pawl.core.model.changes import AnnouncedChange
 from pawl.core.model.facts import edits, flags, kubeadm_flags
@@ -82,7 +82,7 @@ class _Kubelets:
     def diffs(self, action: Action) -> Iterator[_FileDiff]:
         if isinstance(action, UpgradeNode):
             name, runs_kubeadm = self._node_hosts.get(action.node, ""), bool(action.kubeadm)
-        elif isinstance(action, SyncKubeadmConfig | MigrateKubeletConfig):
+        elif isinstance(action, MigrateKubeletConfig):
             name, runs_kubeadm = action.host, True
         else:
             return
@@ -101,12 +101,14 @@ class _Kubelets:
         minor, before = Minor.parse(version), self._flags[name]
         after = kubeadm_flags.left(before, version)
         socket = flags.value_of(before, kubeadm_flags.SOCKET_FLAG)
-        # A kubelet can skip that minor version, and the next kubeadm then moves the socket.
-        if socket and self._minors.get(name, minor) <= KUBEADM_INSTANCE_CONFIG_SINCE <= minor:
+        if socket and minor >= KUBEADM_INSTANCE_CONFIG_SINCE:
             after = flags.without_flag(after, kubeadm_flags.SOCKET_FLAG)
             for path in (KUBELET_CONFIG, kubeadm_flags.INSTANCE_CONFIG):
                 yield f"{name}:{path}", (f"+ {kubeadm_flags.SOCKET_FIELD}: {socket}",)
-        self._flags[name] = after
+        elif self._minors.get(name, minor) < KUBEADM_INSTANCE_CONFIG_SINCE <= minor:
+            line = f"+ {kubeadm_flags.SOCKET_FIELD}, if config.yaml has one"
+            yield f"{name}:{kubeadm_flags.INSTANCE_CONFIG}", (line,)
+        self._flags[name], self._minors[name] = after, minor
         yield f"{name}:{kubeadm_flags.FILE}", flag_diff(before, after)
 
         if minor >= KUBEADM_LOCAL_KUBELET_SINCE and (server := self._remote_servers.pop(name, "")):

@@ -83,8 +83,8 @@ def plan_kubeadm_config(
         draft: The plan to extend.
         release: The release, or None to record only the API server flags that pawl has set.
         phase: The phase of the step.
-        host: The control plane host that runs kubeadm for an upgrade. kubeadm also migrates that
-            host's kubelet configuration, so it should be the next one whose kubelet is upgraded.
+        host: The control plane host on which kubeadm renders the objects of an upgrade. It should
+            be the next one whose kubelet is upgraded, because kubeadm is staged with the kubelet.
     """
     state = draft.state
     is_missing = state.kubeadm is not None and not state.kubeadm.exists  # PAWL-H014 reports this.
@@ -110,10 +110,8 @@ def plan_kubeadm_config(
         return  # A rollback keeps an older minor version, whose migrations have not run.
     host = (host or kubeadm_host(state)) if is_upgrade else ""
     why = f"Sets the version in the kubeadm-config ConfigMap to {release}."
-    if host:
-        why += f" kubeadm runs on {host} and also updates its other ConfigMaps and RBAC rules."
-    elif is_upgrade:
-        why += " Also updates kubeadm's other ConfigMaps and RBAC rules, which new machines need."
+    if is_upgrade:
+        why += " Also updates kubeadm's other ConfigMaps and RBAC rules, and keeps your changes."
     action = SyncKubeadmConfig(source=source, target=str(release), host=host)
     draft.add(f"{phase}/{release}/kubeadm-config", action, phase=phase, why=why)
     if is_new_minor:
@@ -121,8 +119,8 @@ def plan_kubeadm_config(
 
 
 def _migrate_upgraded_kubelets(draft: Draft, release: Version, phase: Phase) -> None:
-    """Add `kubeadm upgrade node` for the kubelets that reached a minor version before
-    kubeadm-config did, as after an OS update. Later kubeadm releases rely on its migrations."""
+    """Add kubeadm's migrations for the kubelets that reached a minor version before
+    kubeadm-config did, as after an OS update. Later kubeadm releases rely on them."""
     state = draft.state
     for node in state.nodes:
         host, kubelet = state.host(node.host), version_of("kubelet", node, state)
@@ -133,7 +131,7 @@ def _migrate_upgraded_kubelets(draft: Draft, release: Version, phase: Phase) -> 
                 f"{phase}/{release}/kubelet-config/{host.name}",
                 MigrateKubeletConfig(host=host.name, target=str(release)),
                 phase=phase,
-                why="Runs `kubeadm upgrade node`, because this kubelet was upgraded before "
+                why="Migrates the kubelet's files, because this kubelet was upgraded before "
                 "kubeadm's configuration. Nothing restarts.",
             )
 

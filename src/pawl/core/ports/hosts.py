@@ -206,20 +206,22 @@ class Kubeadm(Protocol):
         release: HostRelease,
         epoch: int,
         update: ObjectUpdate | None = None,
-    ) -> list[UnannouncedChange]:
-        """Perform one phase of `kubeadm upgrade`, with a kubeadm release that is staged on a host.
+    ) -> None:
+        """Write one part of an upgrade. kubeadm itself changes nothing.
 
-        "apply" updates the cluster's configuration and the host's, and runs once per cluster.
-        "node" updates only the host's configuration. The other parts upgrade one add-on. Static pod
-        manifests and certificates are not changed. The cluster's objects get the content of the
-        part's `update`, which the host keeps for a rollback.
-
-        Returns:
-            What kubeadm wrote differently, and pawl has restored.
+        "node" migrates the kubelet's files, as the release that is staged on the host renders them.
+        The other parts write the objects of their `update`, which the host keeps for a rollback:
+        "apply" is the cluster's configuration, and the rest are add-ons.
 
         Raises:
-            StepFailed: kubeadm failed. The message has its last output.
+            StepFailed: A dry run of kubeadm failed.
+            Temporary: A file or object has changed since it was read.
         """
+        ...
+
+    async def overwritten(self, plan: Plan, host: str, version: str) -> ObjectUpdate | None:
+        """Return the update that restores the operator's objects, if pawl 0.6 was interrupted
+        during `kubeadm upgrade apply VERSION` on this host. Read-only."""
         ...
 
     async def write(self, update: ObjectUpdate) -> None:

@@ -26,7 +26,7 @@ from pawl.core.model.facts.cluster import KubeadmState
 from pawl.core.model.facts.images import is_image_name, short_name
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.rollout import ETCD_STAGING
-from pawl.core.model.version import Minor, Version
+from pawl.core.model.version import Version
 from pawl.core.ports.hosts import Kubeadm, KubeadmPart
 from pawl.core.rules.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
 from pawl.core.steps import component, kubeadm_objects, staging
@@ -154,15 +154,13 @@ async def sync_kubeadm_config(action: SyncKubeadmConfig, ctx: Context) -> str:
     target = Version.parse(action.target)
     lower = bool(config.version) and Version.parse(config.version) > target
     if action.host and not lower:
-        # kubeadm rejects a version that is more than one minor version behind its own
-        # (`NormalizeKubernetesVersion`). The target is not written yet, so that a new plan
-        # includes this step again if kubeadm fails.
-        previous = target.minor_line + -1
-        if not config.version or Minor.parse(config.version) < previous:
-            await _set_version(ctx, f"{previous}.0")
         await staging.ensure_staged(ctx, *action.installs(ctx.state))
+        await kubeadm_objects.restore_overwritten(ctx, ctx.step, config.version)
         updates = await kubeadm_objects.preview(ctx, [ctx.step])
         await run_upgrade(ctx, action.host, "apply", action.target, *updates)
+        for update in updates:
+            for change in await require_kubeadm(ctx).differences(update):
+                ctx.report_change(change)
     elif lower or not ctx.plan.is_rollback:
         updates = await kubeadm_objects.preview(ctx, [ctx.step])
         if not lower:  # No step has staged kubeadm and compared its changes with the plan.
@@ -184,7 +182,7 @@ async def migrate_kubelet_config(action: MigrateKubeletConfig, ctx: Context) -> 
 
 def is_superseded(ctx: Context, version: str, config: KubeadmState) -> bool:
     """Return whether kubeadm-config shows that a later hop of the plan has already run. A run that
-    has lost its journal must then not repeat the kubeadm commands of `version`."""
+    has lost its journal must then not repeat the changes of `version`."""
     return any(
         isinstance(step.action, SyncKubeadmConfig)
         and step.action.is_upgrade
@@ -197,8 +195,8 @@ def is_superseded(ctx: Context, version: str, config: KubeadmState) -> bool:
 async def run_upgrade(
     ctx: Context, host: str, part: KubeadmPart, version: str, update: ObjectUpdate | None = None
 ) -> None:
-    """Run the configuration phases of `kubeadm upgrade apply` or `kubeadm upgrade node` with the
-    kubeadm that is staged on the host. No manifest changes, so nothing restarts."""
+    """Write the cluster's configuration ("apply") or a host's kubelet files ("node"), as the
+    kubeadm that is staged on the host renders them. Nothing restarts."""
     kubeadm = require_kubeadm(ctx)
     release = component.approved_release(ctx, host, "kubelet", version)
     # The plan also knows the node's name while the API is unavailable.
@@ -208,9 +206,7 @@ async def run_upgrade(
     async with gate.destructive(
         ctx, "kubeadm-upgrade", target, conditions, on_host=False
     ) as permit:
-        restored = await kubeadm.upgrade(host, part, release, permit.epoch, update)
-    for change in restored:
-        ctx.report_change(change)
+        await kubeadm.upgrade(host, part, release, permit.epoch, update)
     if has_obsolete_master_taint(ctx.state.node(node), version):
         async with ctx.effect("remove-master-taint", node, on_host=False):
             await ctx.ports.kube.untaint(node, MASTER_TAINT)

@@ -2,8 +2,10 @@
 
 from collections.abc import Sequence
 
+from pawl.core.engine import gate
 from pawl.core.engine.context import Context
 from pawl.core.formats import kubeadm_objects
+from pawl.core.model.actions import SyncKubeadmConfig
 from pawl.core.model.changes import ObjectUpdate
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.plan import Step
@@ -30,6 +32,37 @@ async def preview(ctx: Context, steps: Sequence[Step]) -> list[ObjectUpdate]:
             if not ctx.accepts(conflict):
                 raise StepFailed(f"{conflict.sentence()} {_new_plan(ctx)}")
     return updates
+
+
+async def restore_overwritten(ctx: Context, step: Step, configured: str) -> bool:
+    """Restore the operator's objects if pawl 0.6 left this step in the middle of `kubeadm upgrade
+    apply`, and return whether it did. `configured` is the version in kubeadm-config, which kubeadm
+    writes first and the restore writes last."""
+    action, kubeadm = step.action, ctx.ports.kubeadm
+    is_applied = isinstance(action, SyncKubeadmConfig) and action.target == configured
+    if not (kubeadm and is_applied and action.host):
+        return False
+    if not (update := await kubeadm.overwritten(ctx.plan, action.host, configured)):
+        return False
+    target = f"{action.host} restore {configured}"
+    async with gate.destructive(ctx, "kubeadm-upgrade", target, [], on_host=False):
+        await kubeadm.write(update)
+    return True
+
+
+async def restore_during_abort(ctx: Context, step: Step) -> list[str]:
+    """Call `restore_overwritten`, and return a note if there is anything to report."""
+    try:
+        if await restore_overwritten(ctx, step, ctx.state.kubeadm_version):
+            return ["Restored the objects that kubeadm had overwritten."]
+    except Unreachable:
+        if (host := ctx.state.host(step.action.host)) and host.reachable:
+            raise
+        return [  # A dead host must not prevent the abort.
+            f"{step.action.host} is unreachable. If pawl 0.6 started this run, check whether "
+            "kubeadm's ConfigMaps and RBAC rules still have your changes."
+        ]
+    return []
 
 
 def require_announced(ctx: Context, updates: Sequence[ObjectUpdate]) -> None:

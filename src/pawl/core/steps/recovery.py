@@ -38,6 +38,7 @@ from pawl.core.steps import (
     cordons,
     etcd_health,
     hooks,
+    kubeadm_objects,
     node_checks,
     nodes,
     startup_failure,
@@ -242,6 +243,7 @@ async def revert_all(ctx: Context, plan: Plan, view: RunState, notes: list[str])
                 completed_hosts.add(step.action.host)
             else:
                 notes += await _revert_kubelet_package(ctx, step)
+                notes += await kubeadm_objects.restore_during_abort(ctx, step)
         except StepFailed as error:
             first_error = first_error or error
             if step.id not in view.interrupted:

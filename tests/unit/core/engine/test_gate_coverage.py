@@ -51,7 +51,8 @@ PORTS = {
     "kubeadm": (
         hosts.Kubeadm,
         "upgrade write",
-        "list_images pull_image restore_cri_socket set_package_minor preview differences",
+        "list_images pull_image restore_cri_socket set_package_minor preview differences "
+        "overwritten",
     ),
     "driver": (
         groups.GroupDriver,

@@ -1,19 +1,13 @@
-"""Read the configuration that kubeadm needs from the Kubernetes API, and make the changes that
-accompany its phases."""
+"""Change the pods and Nodes that an upgrade affects besides kubeadm's own objects."""
 
 from typing import Any
 
-from pawl.core.adapters.kube import kubeadm_config
-from pawl.core.adapters.kube.client import KubeClient
-from pawl.core.adapters.kube.objects import IgnoredResponse
+from pawl.core.adapters.kube.client import CONFLICT_ATTEMPTS, KubeClient
 from pawl.core.adapters.kube.paths import namespaced_path, object_path
 from pawl.core.adapters.kube.port import node_path
-from pawl.core.adapters.kubeadm.commands import join_documents
-from pawl.core.model.errors import StepFailed
+from pawl.core.model.errors import Temporary
 from pawl.core.model.facts.add_ons import KUBE_PROXY
-from pawl.core.model.kube.api_objects import ConfigMapPart
 from pawl.core.model.kube.kinds import PATHS
-from pawl.core.model.version import Minor
 
 NAMESPACE = "kube-system"
 _CRI_SOCKET = "kubeadm.alpha.kubernetes.io/cri-socket"
@@ -42,42 +36,14 @@ async def replace_control_plane_proxies(client: KubeClient) -> None:
             await client.done("DELETE", path, None, 404)
 
 
-async def config_file(client: KubeClient, version: str, node: str, endpoint: Json) -> str:
-    """Return the `--config` file for `kubeadm init phase upload-config`.
-
-    Args:
-        client: The Kubernetes API.
-        version: The version of kubeadm.
-        node: The name of the node on which kubeadm runs.
-        endpoint: The `localAPIEndpoint` of that node.
-
-    Raises:
-        StepFailed: The kubelet's ConfigMap is missing. kubeadm would replace the settings with its
-            defaults.
-    """
-    cluster = await _config_map(client, "kubeadm-config", "ClusterConfiguration")
-    kubelet = await _config_map(client, "kubelet-config", "kubelet") or await _config_map(
-        client, f"kubelet-config-{Minor.parse(version)}", "kubelet"
-    )
-    if not kubelet:
-        raise StepFailed(
-            f"the ConfigMap {NAMESPACE}/kubelet-config is missing or empty, so kubeadm would reset "
-            "its settings. Restore it, then run `pawl run`."
-        )
-    annotations = (await client.get(node_path(node), Json))["metadata"].get("annotations", {})
-    own = kubeadm_config.with_init_configuration(
-        kubeadm_config.for_version(cluster, version),
-        localAPIEndpoint=endpoint,
-        nodeRegistration={"name": node, "criSocket": annotations.get(_CRI_SOCKET, "")},
-    )
-    return join_documents(own, kubelet)
-
-
-async def annotate_cri_socket(client: KubeClient, node: str, socket: str) -> None:
-    body = {"metadata": {"annotations": {_CRI_SOCKET: socket}}}
-    await client.send("PATCH", node_path(node), body, IgnoredResponse, patch=True)
-
-
-async def _config_map(client: KubeClient, name: str, key: str) -> str:
-    found = await client.find(object_path(NAMESPACE, "ConfigMap", name), ConfigMapPart)
-    return (found.data or {}).get(key, "") if found else ""
+async def annotate_cri_socket(client: KubeClient, node: str, socket: str | None) -> None:
+    """Add the CRI socket annotation to a Node that lacks it, or remove it if `socket` is None."""
+    for _ in range(CONFLICT_ATTEMPTS):  # The kubelet can update the status in between.
+        found = await client.find(node_path(node), Json)
+        if not found or (_CRI_SOCKET in found["metadata"].get("annotations", {})) == bool(socket):
+            return
+        version = found["metadata"]["resourceVersion"]
+        body = {"metadata": {"resourceVersion": version, "annotations": {_CRI_SOCKET: socket}}}
+        if await client.done("PATCH", node_path(node), body, 409, patch=True):
+            return
+    raise Temporary(f"node {node} has changed since it was read.", delay=1.0)

@@ -1,19 +1,23 @@
-"""Build the command lines and input files for each kubeadm version. Nothing here does I/O."""
+"""Build the command lines and input files for the dry runs of each kubeadm version, and parse
+their output. Nothing here does I/O."""
 
 import json
 import re
-import textwrap
 
 from pawl.core.adapters.kube import kubeadm_config
 from pawl.core.documents.trees import Unparsable
 from pawl.core.documents.values import first_mapping
 from pawl.core.formats.diffs import Json, comparable
-from pawl.core.formats.kubeadm_objects import CLUSTER_CONFIGURATION, KUBEADM_CONFIG, Objects
+from pawl.core.formats.kubeadm_objects import (
+    CLUSTER_CONFIGURATION,
+    KUBEADM_CONFIG,
+    KUBELET_CONFIG_MAP,
+    Objects,
+)
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.kube.kinds import PATHS
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import (
-    KUBEADM_KUBELET_PATCHES_SINCE,
     KUBEADM_PHASE_DRY_RUN_SINCE,
     KUBEADM_UPGRADE_PHASES_SINCE,
 )
@@ -26,7 +30,7 @@ PATCHES = "."
 """The directory for `kubeadm --patches`, which is kubeadm's working directory."""
 CONFIG_MAPS = {
     KUBEADM_CONFIG: CLUSTER_CONFIGURATION,
-    "kube-system/ConfigMap/kubelet-config": "kubelet",
+    KUBELET_CONFIG_MAP: "kubelet",
     "kube-system/ConfigMap/kube-proxy": "config.conf",
 }
 """The ConfigMaps that configure kubeadm, each with the key of its document."""
@@ -58,36 +62,6 @@ _NOT_UPGRADED = re.compile(r"kube-system/Secret/.*|kube-public/ConfigMap/cluster
 """The objects that only `kubeadm init` writes: a bootstrap token and the cluster's address."""
 
 
-def takes_patches(version: str) -> bool:
-    """Return whether this kubeadm version can patch the kubelet's configuration."""
-    return Minor.parse(version) >= KUBEADM_KUBELET_PATCHES_SINCE
-
-
-def needs_config_file(part: KubeadmPart, version: str) -> bool:
-    """Return whether kubeadm needs a `--config` file for the upgrade phase `part`. It does if pawl
-    runs a phase of `kubeadm init`, which does not read ConfigMaps."""
-    return part == "apply" and Minor.parse(version) < KUBEADM_UPGRADE_PHASES_SINCE
-
-
-def arguments(part: KubeadmPart, version: str) -> list[list[str]]:
-    """Return the arguments of the kubeadm commands that perform "apply" or "node", in order.
-
-    The commands skip the preflight checks, which pawl has made, and the static pods and add-ons,
-    which pawl changes itself. If `kubeadm upgrade` has no phases, the equivalent `kubeadm init`
-    phases are used, except for bootstrap-token, which would create a join token.
-    """
-    patches = [f"--patches={PATCHES}"] if takes_patches(version) else []
-    skip = "--skip-phases=preflight,control-plane"
-    if Minor.parse(version) >= KUBEADM_UPGRADE_PHASES_SINCE:
-        if part == "apply":
-            return [["upgrade", "apply", "--yes", f"v{version}", f"{skip},addon", *patches]]
-        return [["upgrade", "node", f"{skip},addon", *patches]]
-    config = f"--config={CONFIG_FILE}"
-    upload = [["init", "phase", "upload-config", "all", config]] if part == "apply" else []
-    # Without a patch, `upgrade node` would only discard the node's own kubelet settings.
-    return [*upload, ["upgrade", "node", skip, *patches]] if patches else upload
-
-
 def dry_run_arguments(part: KubeadmPart, version: str, target: str) -> list[list[str]]:
     """Return the commands with which kubeadm `version` prints the objects that an upgrade to
     `target` writes in `part`. The phases of `kubeadm init` print them without a cluster."""
@@ -105,13 +79,21 @@ def dry_run_arguments(part: KubeadmPart, version: str, target: str) -> list[list
 def dry_run_files(live: Objects, version: str) -> dict[str, str]:
     """Return the input files for a dry run of kubeadm `version`, from the live `CONFIG_MAPS`."""
     cluster, *components = _documents(live)
-    own = kubeadm_config.with_init_configuration(
+    own = node_config(cluster, version, patches={"directory": PATCHES})
+    return {CONFIG_FILE: _join_documents(own, *components), "admin.conf": json.dumps(_NO_CLUSTER)}
+
+
+def node_config(
+    cluster: str, version: str, socket: str = "", endpoint: Json | None = None, **fields: object
+) -> str:
+    """Return the `CONFIG_FILE` for a dry run, from the ClusterConfiguration and a node's CRI socket
+    and `localAPIEndpoint`. Without placeholders for those, kubeadm would inspect the host."""
+    return kubeadm_config.with_init_configuration(
         kubeadm_config.for_dry_run(cluster, version, _NO_CERTIFICATES),
-        localAPIEndpoint={"advertiseAddress": "192.0.2.1"},
-        nodeRegistration={"name": "unused", "criSocket": "unix:///unused"},
-        patches={"directory": PATCHES},
+        localAPIEndpoint=endpoint or {"advertiseAddress": "192.0.2.1"},
+        nodeRegistration={"name": "unused", "criSocket": socket or "unix:///unused"},
+        **fields,
     )
-    return {CONFIG_FILE: join_documents(own, *components), "admin.conf": json.dumps(_NO_CLUSTER)}
 
 
 def parse_dry_run(output: str, live: Objects) -> dict[str, Json]:
@@ -140,19 +122,6 @@ def _documents(live: Objects) -> list[str]:
     return [(live[name] or {}).get("data", {}).get(key, "") for name, key in CONFIG_MAPS.items()]
 
 
-def join_documents(*texts: str) -> str:
+def _join_documents(*texts: str) -> str:
     """Return a YAML file with the documents that are not empty."""
     return "\n---\n".join(text.strip().removeprefix("---") for text in texts if text) + "\n"
-
-
-def kubelet_patch(config: str) -> dict[str, str]:
-    """Return a kubeadm patch, as {file name: content}, that preserves a node's kubelet
-    configuration.
-
-    kubeadm would otherwise overwrite it with the kubelet-config ConfigMap.
-    """
-    if not config.strip():
-        return {}
-    lines = [line for line in config.splitlines(keepends=True) if not line.startswith("---")]
-    value = textwrap.indent("".join(lines), "    ")
-    return {"kubeletconfiguration+json.yaml": f'- op: replace\n  path: ""\n  value:\n{value}'}

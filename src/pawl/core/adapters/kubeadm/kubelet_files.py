@@ -1,67 +1,113 @@
-"""Computes what the kubelet's files must contain after kubeadm has rewritten them.
+"""Merge a node's kubelet files with those that kubeadm renders for it. Nothing here does I/O.
 
-kubeadm drops comments and the flags that it cannot parse, and can clear the CRI socket. Its only
-intended change is to move that socket from a flag to the configuration file (KEP-4656).
+`kubeadm upgrade node` would replace the files, and so drop the node's own settings, comments and
+the flags that it cannot parse. pawl takes only the CRI socket (KEP-4656) and the API server.
 """
 
 import json
 import re
-from typing import Any, NamedTuple
+from collections.abc import Mapping
+from typing import Any
+from urllib.parse import urlsplit
 
 from pawl.core.documents import values
 from pawl.core.documents.trees import Unparsable
-from pawl.core.formats.diffs import flag_diff, object_diff
 from pawl.core.model.facts import flags, kubeadm_flags
-from pawl.core.model.facts.kubeadm_flags import SOCKET_FIELD, SOCKET_FLAG
+from pawl.core.model.facts.kubeadm_flags import (
+    INSTANCE_CONFIG,
+    KUBECONFIG,
+    SOCKET_FIELD,
+    SOCKET_FLAG,
+)
 from pawl.core.model.settings.layout import KUBELET_CONFIG
 
-PATHS = (KUBELET_CONFIG, kubeadm_flags.FILE)
-"""The files in the order of writing, in which the kubelet has its socket at all times."""
+Files = Mapping[str, str | None]
+"""The text of a host's files, by path. None is a file that does not exist."""
+
+PATHS = (INSTANCE_CONFIG, KUBELET_CONFIG, kubeadm_flags.FILE)
+"""The files in the order of writing, in which the kubelet and kubeadm always find the socket."""
+_ENDPOINT = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint"
 
 
-class Expected(NamedTuple):
-    """A file's correct text, and the settings in which kubeadm's version differs from it."""
-
-    text: str
-    diff: tuple[str, ...]
+def cri_socket(live: Files) -> str:
+    """Return the socket that the kubelet gets from these files, or "" if they have none."""
+    return _socket_flag(live) or _socket_field(live[KUBELET_CONFIG])
 
 
-def expected_files(before: dict[str, str], after: dict[str, str]) -> dict[str, Expected]:
-    """Return the expected content of each of the `PATHS`, given their texts around a run."""
-    config, arguments = (before[path] for path in PATHS)
-    new_config, new_arguments = (after[path] for path in PATHS)
-    if not _settings(config):  # The socket cannot be added to a file that pawl cannot parse.
-        config = new_config
-    socket = flags.value_of(_flags(arguments), SOCKET_FLAG)
-    if socket and _settings(new_config).get(SOCKET_FIELD) == socket:
-        config = _with_socket(config, socket)
-        if flags.value_of(_flags(new_arguments), SOCKET_FLAG) is None:
-            arguments = kubeadm_flags.without_flag(arguments, SOCKET_FLAG)
+def has_instance_socket(files: Files) -> bool:
+    """Return whether kubeadm finds the CRI socket on the host, without the Node's annotation."""
+    return bool(_socket_field(files[INSTANCE_CONFIG]))
+
+
+def local_endpoint(manifest: str | None) -> dict[str, Any] | None:
+    """Return the `localAPIEndpoint` that kubeadm has recorded in the API server's manifest."""
+    annotations = _settings(manifest).get("metadata", {}).get("annotations") or {}
+    try:
+        url = urlsplit(f"//{annotations[_ENDPOINT]}")
+        return {"advertiseAddress": url.hostname, "bindPort": url.port}
+    except KeyError, ValueError:
+        return None
+
+
+def upgraded(live: Files, rendered: Mapping[str, str], version: str) -> dict[str, str | None]:
+    """Return the files for the kubelet `version`, in the order of `live`.
+
+    Args:
+        live: The `PATHS`, and on a control plane node also the `KUBECONFIG`.
+        rendered: The files of kubeadm's dry run, by name.
+        version: The Kubernetes version.
+    """
+    files = dict(live)
+    if arguments := files[kubeadm_flags.FILE]:
+        files[kubeadm_flags.FILE] = kubeadm_flags.without_removed_flags(arguments, version)
+    if instance := rendered.get("instance-config.yaml"):
+        files[INSTANCE_CONFIG] = files[INSTANCE_CONFIG] or instance
+        files |= _without_socket_flag(files, _socket_field(instance))
+    if (kubeconfig := files.get(KUBECONFIG)) and "kubelet.conf" in rendered:
+        # admin.conf has the controlPlaneEndpoint. Any other server is the operator's choice.
+        shared, local = (rendered[name].split()[-1] for name in ("admin.conf", "kubelet.conf"))
+        pattern = rf"""(?<=["'\s]){re.escape(shared)}(?![^"'\s,}}])"""
+        files[KUBECONFIG] = re.sub(pattern, lambda _: local, kubeconfig)
+    return files
+
+
+def _without_socket_flag(files: Files, socket: str) -> dict[str, str]:
+    """Return the files that change when the socket moves from its flag to the configuration.
+
+    The flag stays if pawl cannot parse that file, or if instance-config.yaml has another socket,
+    which a later kubeadm would copy to it.
+    """
+    config, arguments = files[KUBELET_CONFIG] or "", files[kubeadm_flags.FILE] or ""
+    is_agreed = _socket_field(files[INSTANCE_CONFIG]) == socket
+    if not (_socket_flag(files) and _settings(config) and is_agreed):
+        return {}
     return {
-        KUBELET_CONFIG: Expected(config, object_diff(_settings(config), _settings(new_config))),
-        kubeadm_flags.FILE: Expected(
-            arguments, flag_diff(_flags(arguments), _flags(new_arguments))
-        ),
+        KUBELET_CONFIG: _with_socket(config, socket),
+        kubeadm_flags.FILE: kubeadm_flags.without_flag(arguments, SOCKET_FLAG),
     }
 
 
-def _flags(text: str) -> tuple[str, ...]:
-    found = re.findall(r"^\s*KUBELET_KUBEADM_ARGS=(.*)", text, re.MULTILINE)
-    return flags.normalize(" ".join(found).replace('"', " ").split())
+def _socket_flag(files: Files) -> str:
+    found = re.findall(r"^\s*KUBELET_KUBEADM_ARGS=(.*)", files[kubeadm_flags.FILE] or "", re.M)
+    words = re.sub(r'\\?"', "", " ".join(found)).split()
+    return flags.value_of(flags.normalize(words), SOCKET_FLAG) or ""
 
 
-def _settings(text: str) -> dict[str, Any]:
-    """Return the settings in the kubelet's configuration, or none if it is not valid."""
+def _socket_field(text: str | None) -> str:
+    return str(_settings(text).get(SOCKET_FIELD) or "")
+
+
+def _settings(text: str | None) -> dict[str, Any]:
+    """Return the content of a YAML file, or nothing if it is not valid."""
     try:
-        found = [each for _, each in values.documents(text.encode()) if isinstance(each, dict)]
+        documents = [each for _, each in values.documents((text or "").encode())]
     except Unparsable:
         return {}
-    settings = found[0] if found else {}
-    return {key: value for key, value in settings.items() if (key, value) != (SOCKET_FIELD, "")}
+    return next((each for each in documents if isinstance(each, dict)), {})
 
 
 def _with_socket(config: str, socket: str) -> str:
-    if _settings(config).get(SOCKET_FIELD) == socket:
+    if _socket_field(config) == socket:
         return config
     line = f"{SOCKET_FIELD}: {socket}"
     edited, count = re.subn(rf"^{SOCKET_FIELD}:.*", lambda _: line, config, flags=re.MULTILINE)

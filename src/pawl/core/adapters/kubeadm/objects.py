@@ -88,20 +88,9 @@ async def differences(client: KubeClient, expected: Objects) -> list[Unannounced
     return changes
 
 
-async def restore(client: KubeClient, expected: Objects) -> list[UnannouncedChange]:
-    """Write each object that does not have its expected content, and return what differed."""
-    live = await read(client, expected)
-    await write(client, live, expected)
-    return [
-        UnannouncedChange(subject=subject, diff=diff, is_restored=True)
-        for subject, content in expected.items()
-        if content and live[subject] and (diff := object_diff(content, live[subject]))
-    ]
-
-
 class SavedUpdate(msgspec.Struct, frozen=True):
-    """An update in a host's file. `overwritten` is set while the cluster may have kubeadm's own
-    output, instead of the objects with the operator's changes."""
+    """An update in a host's file. Only pawl 0.6 has set `overwritten`, while it let kubeadm replace
+    the objects (`Preview.overwritten`)."""
 
     update: ObjectUpdate
     overwritten: bool = False
@@ -120,24 +109,28 @@ class SavedObjects:
         saved = []
         for host in hosts:
             with suppress(StepFailed, Unreachable):
-                saved += _decode(await self.hosts.read_file(host, self._file(part)))
+                saved += await self.on_host(host, part)
         return sorted(saved, key=lambda each: Version.parse(each.update.version), reverse=True)
 
-    async def save(self, host: str, part: str, saved: SavedUpdate, epoch: int) -> None:
+    async def on_host(self, host: str, part: str) -> list[SavedUpdate]:
+        return _decode(await self.hosts.read_file(host, self._file(part)))
+
+    async def save(self, host: str, part: str, update: ObjectUpdate, epoch: int) -> None:
         """Add an update to a host's file. If the update repeats an interrupted one, the objects
         that it no longer changes keep their first record."""
         text = await self.hosts.read_file(host, self._file(part))
         by_version = {each.update.version: each for each in _decode(text)}
-        before, after = dict(saved.update.before), dict(saved.update.after)
-        if earlier := by_version.pop(saved.update.version, None):
+        before, after = dict(update.before), dict(update.after)
+        if earlier := by_version.pop(update.version, None):
             for subject, content in earlier.update.after.items():
                 if before.get(subject) == after.get(subject):
                     before[subject], after[subject] = earlier.update.before.get(subject), content
-        update = msgspec.structs.replace(saved.update, before=before, after=after)
-        kept = [*by_version.values(), SavedUpdate(update, saved.overwritten)][-SAVED_UPDATES:]
-        await self.hosts.write_file(
-            host, self._file(part), text, msgspec.json.encode(kept).decode(), epoch
-        )
+        saved = SavedUpdate(msgspec.structs.replace(update, before=before, after=after))
+        kept = [*by_version.values(), saved][-SAVED_UPDATES:]
+        if kept != _decode(text):
+            await self.hosts.write_file(
+                host, self._file(part), text, msgspec.json.encode(kept).decode(), epoch
+            )
 
     def _file(self, part: str) -> str:
         return f"{self.directory}/{part}.json"

@@ -1,38 +1,33 @@
-"""Runs kubeadm commands on the hosts of a real cluster. Implements the `Kubeadm` interface."""
+"""Writes what kubeadm renders to a real cluster. Implements the `Kubeadm` interface."""
 
-import base64
 import posixpath
 from collections.abc import Sequence
 from contextlib import suppress
 
-from pawl.core.adapters.hosts import hashing
 from pawl.core.adapters.hosts.runtimes import images
-from pawl.core.adapters.hosts.runtimes.manifest import Manifest
-from pawl.core.adapters.hosts.ssh import SshHosts, changed_files
+from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.adapters.kube import kubeadm_config
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
-from pawl.core.adapters.kubeadm import cluster, commands, kubelet_files, objects
+from pawl.core.adapters.kube.port import ApiKube
+from pawl.core.adapters.kubeadm import cluster, commands, kubelet_files, objects, rendering
 from pawl.core.adapters.kubeadm.preview import Preview
-from pawl.core.adapters.kubeadm.rendering import Renderer
 from pawl.core.formats import package_sources
+from pawl.core.formats.diffs import Json
 from pawl.core.model.actions import StageImages, SyncKubeadmConfig
 from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
-from pawl.core.model.errors import StepFailed, Temporary, Unreachable
-from pawl.core.model.facts import flags, kubeadm_flags
+from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.plan import Plan, Step
-from pawl.core.model.settings.layout import KUBELET_CONFIG, LayoutConfig
+from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig
+from pawl.core.model.version import Minor
+from pawl.core.model.version_table import KUBEADM_INSTANCE_CONFIG_SINCE, KUBEADM_LOCAL_KUBELET_SINCE
 from pawl.core.ports.artifacts import Artifacts
 from pawl.core.ports.hosts import HostRelease, KubeadmPart
 
-KUBEADM_SECONDS = 900.0
-"""The timeout in seconds for a kubeadm command. `kubeadm upgrade` waits up to 5 minutes for each
-component that it changes (`timeouts`, v1beta4)."""
-
 
 class LiveKubeadm:
-    """Runs kubeadm on a host through pawl's fencing script (guard.sh), with configuration that it
-    reads from the Kubernetes API."""
+    """kubeadm only makes dry runs. pawl writes each object and file once, and only if it still has
+    the content from which the new one was computed."""
 
     def __init__(
         self,
@@ -49,16 +44,11 @@ class LiveKubeadm:
     async def preview(
         self, plan: Plan, steps: Sequence[Step], hosts: Sequence[str]
     ) -> list[ObjectUpdate]:
-        listers = [s.action.host for s in plan.steps if isinstance(s.action, StageImages)]
-        searched = list(dict.fromkeys([*listers, *hosts]))
-        directory = self._directory("")
-        hops = (s.action.target for s in plan.steps if isinstance(s.action, SyncKubeadmConfig))
-        previous = {*plan.source.versions.get("kube-apiserver", ()), *filter(None, hops)}
-        renderer = Renderer(
-            self._hosts, self._artifacts, directory, plan.binaries, searched, previous
-        )
-        preview = Preview(self._client, renderer, self._saved, plan, hosts)
+        preview = self._preview(plan, hosts)
         return [update for step in steps for update in await preview.updates(step)]
+
+    async def overwritten(self, plan: Plan, host: str, version: str) -> ObjectUpdate | None:
+        return await self._preview(plan, [host]).overwritten(host, version)
 
     async def upgrade(
         self,
@@ -67,25 +57,23 @@ class LiveKubeadm:
         release: HostRelease,
         epoch: int,
         update: ObjectUpdate | None = None,
-    ) -> list[UnannouncedChange]:
-        if part == "apply" and update:
-            return await self._apply(host, release, update, epoch)
-        if part in ("apply", "node"):
-            return await self._run(host, part, release, epoch)
-        if update:
-            # kubeadm's own update would start pods without the operator's settings.
-            await self._saved.save(host, part, objects.SavedUpdate(update), epoch)
+    ) -> None:
+        if part == "node":
+            await self._upgrade_node(host, release, epoch)
+        elif update:
+            await self._saved.save(host, part, update, epoch)
             await self.write(update)
             if part == "kube-proxy":
                 with suppress(KubeRefused):  # the rolling update replaces these pods anyway
                     await cluster.replace_control_plane_proxies(self._client)
-        return []
 
     async def write(self, update: ObjectUpdate) -> None:
         await objects.write(self._client, update.before, update.after)
 
     async def differences(self, update: ObjectUpdate) -> list[UnannouncedChange]:
-        return await objects.differences(self._client, update.after)
+        # The API server's defaults are not known for an object that the update has created.
+        existing = {name: each for name, each in update.after.items() if update.before.get(name)}
+        return await objects.differences(self._client, existing)
 
     async def restore_cri_socket(self, host: str, node: str, epoch: int) -> None:
         instance = await self._hosts.read_file(host, kubeadm_flags.INSTANCE_CONFIG) or ""
@@ -108,84 +96,52 @@ class LiveKubeadm:
         if (after := package_sources.with_minor(before, old, new)) != before:
             await self._hosts.write_file(host, path, before, after, epoch)
 
-    async def _apply(
-        self, host: str, release: HostRelease, update: ObjectUpdate, epoch: int
-    ) -> list[UnannouncedChange]:
-        """Run `kubeadm upgrade apply`, and restore what it has overwritten.
+    def _preview(self, plan: Plan, hosts: Sequence[str]) -> Preview:
+        listers = [s.action.host for s in plan.steps if isinstance(s.action, StageImages)]
+        searched = list(dict.fromkeys([*listers, *hosts]))
+        directory = self._directory("")
+        hops = (s.action.target for s in plan.steps if isinstance(s.action, SyncKubeadmConfig))
+        previous = {*plan.source.versions.get("kube-apiserver", ()), *filter(None, hops)}
+        renderer = rendering.Renderer(
+            self._hosts, self._artifacts, directory, plan.binaries, searched, previous
+        )
+        return Preview(self._client, renderer, self._saved, plan, hosts)
 
-        The saved objects are marked until then, so that a run that fails or is interrupted in
-        between does not mistake kubeadm's defaults for the operator's settings.
-        """
-        await self._saved.save(host, "apply", objects.SavedUpdate(update, overwritten=True), epoch)
-        live = await objects.read(self._client, update.before)
-        try:
-            restored = await self._run(host, "apply", release, epoch)
-        except StepFailed as error:
-            # The operator may abort or roll back instead of resuming. The old version in
-            # kubeadm-config also makes a new plan include this step again.
-            if not isinstance(error, Temporary):  # Otherwise, an earlier kubeadm may still run.
-                with suppress(StepFailed, Unreachable):
-                    await objects.restore(self._client, live)
-            raise
-        restored += await objects.restore(self._client, update.after)
-        await self._saved.save(host, "apply", objects.SavedUpdate(update), epoch)
-        return restored
+    async def _upgrade_node(self, host: str, release: HostRelease, epoch: int) -> None:
+        """Migrate the kubelet's files. The node works after each write, and the next attempt makes
+        the remaining ones."""
+        minor, read = Minor.parse(release.version), self._hosts.read_file
+        live = {path: await read(host, path) for path in kubelet_files.PATHS}
+        # The Node's annotation is no source for the socket, because it is often outdated.
+        socket = kubelet_files.cri_socket(live) if minor >= KUBEADM_INSTANCE_CONFIG_SINCE else ""
+        endpoint = None
+        if minor >= KUBEADM_LOCAL_KUBELET_SINCE:
+            manifest = await read(host, self._layout.manifest_of("kube-apiserver"))
+            if endpoint := kubelet_files.local_endpoint(manifest):
+                live[kubeadm_flags.KUBECONFIG] = await read(host, kubeadm_flags.KUBECONFIG)
+        rendered = await self._render_node(host, release, socket, endpoint)
 
-    async def _run(
-        self, host: str, part: KubeadmPart, release: HostRelease, epoch: int
-    ) -> list[UnannouncedChange]:
-        """Run kubeadm, and return its unannounced changes to the host's files."""
-        version, before = release.version, await self._kubelet_files(host)
-        text = before[kubeadm_flags.FILE]
-        if (edited := kubeadm_flags.without_removed_flags(text, version)) != text:
-            await self._hosts.write_file(host, kubeadm_flags.FILE, text, edited, epoch)
-            before[kubeadm_flags.FILE] = edited
-        config = before[KUBELET_CONFIG]
-        files = commands.kubelet_patch(config) if commands.takes_patches(version) else {}
-        if commands.needs_config_file(part, version):
-            files[commands.CONFIG_FILE] = await self._config_file(host, version)
-        lines = (f"{n} {base64.b64encode(text.encode()).decode()}\n" for n, text in files.items())
-        stdin = f"{''.join(lines)}\n{hashing.format_checksums(release.files)}"
-        changes = []
-        try:
-            for arguments in commands.arguments(part, version):
-                argv = ("kubeadm", self._directory(version), *arguments)
-                output = await self._hosts.guarded(
-                    host, epoch, *argv, stdin=stdin, timeout=KUBEADM_SECONDS
-                )
-                changes += changed_files(host, output)
-        except StepFailed as error:
-            # The next attempt would mistake kubeadm's files for the operator's.
-            if not isinstance(error, Temporary):  # Otherwise, an earlier kubeadm may still run.
-                await self._restore_kubelet_files(host, before, epoch)
-            raise
-        return changes + await self._restore_kubelet_files(host, before, epoch)
+        files = kubelet_files.upgraded(live, rendered, release.version)
+        for path, after in files.items():
+            if after and after != live[path]:
+                await self._hosts.write_file(host, path, live[path], after, epoch)
+        if "instance-config.yaml" in rendered and kubelet_files.has_instance_socket(files):
+            node = (await self._hosts.connections.inventory.find(host)).node_name
+            await cluster.annotate_cri_socket(self._client, node, None)
 
-    async def _kubelet_files(self, host: str) -> dict[str, str]:
-        return {path: await self._hosts.read_file(host, path) or "" for path in kubelet_files.PATHS}
-
-    async def _restore_kubelet_files(
-        self, host: str, before: dict[str, str], epoch: int
-    ) -> list[UnannouncedChange]:
-        after, changes = await self._kubelet_files(host), []
-        for path, (text, diff) in kubelet_files.expected_files(before, after).items():
-            if before[path] and after[path] != text:
-                await self._hosts.write_file(host, path, after[path], text, epoch)
-                subject = f"{host}:{path}"
-                if diff:  # Otherwise, kubeadm has only removed the comments and the formatting.
-                    changes.append(UnannouncedChange(subject=subject, diff=diff, is_restored=True))
-        return changes
-
-    async def _config_file(self, host: str, version: str) -> str:
-        node = (await self._hosts.connections.inventory.find(host)).node_name
-        manifest = await self._hosts.read_file(host, self._layout.manifest_of("kube-apiserver"))
-        in_use = Manifest(manifest, "kube-apiserver").flags if manifest else ()
-        port = flags.value_of(in_use, "--secure-port") or ""
-        endpoint = {  # kubeadm replaces an empty value with its default
-            "advertiseAddress": flags.value_of(in_use, "--advertise-address") or "",
-            "bindPort": int(port) if port.isdecimal() else 0,
-        }
-        return await cluster.config_file(self._client, version, node, endpoint)
+    async def _render_node(
+        self, host: str, release: HostRelease, socket: str, endpoint: Json | None
+    ) -> dict[str, str]:
+        """Return the files that kubeadm would give a new node with this CRI socket, and with this
+        API server. `kubeadm upgrade node --dry-run` does not read or show them."""
+        phases = ["kubelet-start"] if socket else []
+        phases += ["certs ca", "kubeconfig admin", "kubeconfig kubelet"] if endpoint else []
+        if not phases:
+            return {}
+        version, text = release.version, await ApiKube(self._client).kubeadm_config()
+        config = commands.node_config(text, version, socket, endpoint)
+        kubeadm = rendering.Program(version, host, f"{self._directory(version)}/kubeadm")
+        return await rendering.node_files(self._hosts, kubeadm, release, phases, config)
 
     def _directory(self, version: str) -> str:
         return posixpath.join(self._layout.root, "kubelet", version)

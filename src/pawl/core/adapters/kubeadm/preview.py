@@ -10,7 +10,12 @@ from pawl.core.adapters.kubeadm import commands, objects
 from pawl.core.adapters.kubeadm.rendering import Renderer
 from pawl.core.formats import kubeadm_objects
 from pawl.core.formats.diffs import Json, object_diff
-from pawl.core.formats.kubeadm_objects import CLUSTER_CONFIGURATION, KUBEADM_CONFIG, Objects
+from pawl.core.formats.kubeadm_objects import (
+    CLUSTER_CONFIGURATION,
+    KUBEADM_CONFIG,
+    KUBELET_CONFIG_MAP,
+    Objects,
+)
 from pawl.core.model.actions import SetAddOnImages, SyncKubeadmConfig, UpgradeAddOns
 from pawl.core.model.changes import ObjectUpdate
 from pawl.core.model.errors import StepFailed
@@ -56,21 +61,41 @@ class Preview:
         current = kubeadm_config.parse_state(text).version
         if action.target and current and Version.parse(current) > Version.parse(action.target):
             return [await self._edit_config(step, action, is_lower=True)]
-        if action.host:
-            return [await self._upgrade(step, "apply", action.target)]
-        if action.target and not self.plan.is_rollback:
-            return [await self._prepare_join(step, action)]
+        if action.host or (action.target and not self.plan.is_rollback):
+            return [await self._apply(step, action, current)]
         return [await self._edit_config(step, action, is_lower=False)]
 
-    async def _prepare_join(self, step: Step, action: SyncKubeadmConfig) -> ObjectUpdate:
-        """Predict the cluster-wide part of `kubeadm upgrade apply` for a control plane without SSH.
-        If kubeadm cannot run on this machine, only the version and the bindings change."""
-        if await self.renderer.can_run(action.target):
+    async def overwritten(self, host: str, version: str) -> ObjectUpdate | None:
+        """Return the update that reverts the `kubeadm upgrade apply` of a step that pawl 0.6 did
+        not complete, or None if there is none. Later changes of the operator stay."""
+        for saved in await self.saved.on_host(host, "apply"):
+            if saved.overwritten and saved.update.version == version:
+                before = saved.update.before
+                inputs = {name: before.get(name) for name in commands.CONFIG_MAPS}
+                _, written = await self.renderer.outputs(host, "apply", version, inputs)
+                for subject, content in written.items():
+                    (written[subject],) = await objects.with_defaults(self.client, subject, content)
+                live = await self._read(written)
+                after = kubeadm_objects.reverted(live, ObjectUpdate(before=before, after=written))
+                return ObjectUpdate(before=live, after={k: v for k, v in after.items() if v})
+        return None
+
+    async def _apply(self, step: Step, action: SyncKubeadmConfig, current: str) -> ObjectUpdate:
+        """Predict the cluster-wide part of `kubeadm upgrade apply`. If kubeadm can run neither on a
+        host nor on this machine, only the version and the bindings change."""
+        if action.host or await self.renderer.can_run(action.target):
+            inputs = await self._read(commands.CONFIG_MAPS)
+            if not (inputs[KUBELET_CONFIG_MAP] or {}).get("data", {}).get("kubelet"):
+                raise StepFailed(
+                    "the ConfigMap kube-system/kubelet-config is missing or empty, so kubeadm "
+                    "would reset its settings"
+                )
             update = await self._upgrade(step, "apply", action.target)
         else:
             update = await self._edit_config(step, action, is_lower=False)
         before, after = dict(update.before), dict(update.after)
-        bindings = kubeadm_objects.join_bindings(Minor.parse(action.target))
+        minors = Minor.parse(current or action.target), Minor.parse(action.target)
+        bindings = kubeadm_objects.needed_bindings(*minors, for_new_machines=not action.host)
         for subject, found in (await self._read(bindings)).items():
             if found is None:
                 before[subject], after[subject] = None, bindings[subject]
@@ -97,9 +122,6 @@ class Preview:
         return {subject: self._objects[subject] for subject in subjects}
 
     async def _upgrade(self, step: Step, part: KubeadmPart, version: str) -> ObjectUpdate:
-        for saved in await self.saved.load(self.hosts, part) if part == "apply" else ():
-            if saved.overwritten and saved.update.version == version:
-                self._objects |= await self._recover(step, saved.update)
         inputs = await self._read(commands.CONFIG_MAPS)
         older, new = await self.renderer.outputs(step.action.host, part, version, inputs)
         live = await self._read(new)
@@ -116,15 +138,6 @@ class Preview:
             elif old is None or part == "apply":  # `kubeadm upgrade apply` creates it again.
                 after[subject] = content
         return self._update(step, part, version, live, after, conflicts)
-
-    async def _recover(self, step: Step, interrupted: ObjectUpdate) -> Objects:
-        """Return the objects without what kubeadm wrote before a step was interrupted."""
-        inputs = {name: interrupted.before.get(name) for name in commands.CONFIG_MAPS}
-        _, written = await self.renderer.outputs(
-            step.action.host, "apply", interrupted.version, inputs
-        )
-        update = ObjectUpdate(before=interrupted.before, after=written)
-        return kubeadm_objects.reverted(await self._read(written), update)
 
     async def _validated(self, subject: str, live: Json, merged: Json) -> Json:
         if not object_diff(live, merged):

@@ -1,4 +1,5 @@
-"""Lets kubeadm print its objects in a dry run, which needs no cluster and changes nothing."""
+"""Lets kubeadm render its objects and files in dry runs, which need no cluster and change
+nothing."""
 
 import base64
 import posixpath
@@ -13,6 +14,7 @@ from subprocess import DEVNULL
 import anyio
 
 from pawl.core.adapters import confine
+from pawl.core.adapters.hosts.remote_output import RemoteResult
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.adapters.kubeadm import commands
 from pawl.core.formats.diffs import Json
@@ -22,7 +24,7 @@ from pawl.core.model.binaries import Binaries, HostComponent, approved_checksums
 from pawl.core.model.errors import ArtifactError, StepFailed, Unreachable
 from pawl.core.model.version import Version, parse_reported_version
 from pawl.core.ports.artifacts import Artifacts
-from pawl.core.ports.hosts import KubeadmPart
+from pawl.core.ports.hosts import HostRelease, KubeadmPart
 
 DRY_RUN_SECONDS = 60.0
 """The timeout for one dry run, which takes 0.1 to 0.6 s on an idle core."""
@@ -32,12 +34,23 @@ _ADD_ON_PATCH = re.compile(r"(corednsdeployment|kubeproxydaemonset)[\w.+-]{0,200
 _INSTALLED = (
     "PATH=$PATH:/usr/local/bin:/opt/bin; command -v kubeadm && kubeadm version -o short || true"
 )
-_DRY_RUN = """\
+_IN_TEMPORARY_DIRECTORY = """\
 work=$(mktemp -d) && cd "$work" || exit
 trap 'rm -rf "$work"' EXIT
 while read -r name content; do printf '%s\\n' "$content" | base64 -d >"./$name"; done
-KUBEADM_INIT_DRYRUN_DIR=. "$@"
+export KUBEADM_INIT_DRYRUN_DIR=.
 """
+_RENDER_OBJECTS = f'{_IN_TEMPORARY_DIRECTORY}"$@"'
+_RENDER_FILES = f"""{_IN_TEMPORARY_DIRECTORY}\
+kubeadm=$1 && shift
+for phase; do
+    PATH= "$kubeadm" init phase $phase --dry-run --config={commands.CONFIG_FILE} >/dev/null || exit
+done
+grep -sH '' instance-config.yaml
+grep -sH ' server: ' admin.conf kubelet.conf || true
+"""
+"""Prints "NAME:LINE" for the lines that pawl uses. Without a PATH, kubeadm cannot find systemctl.
+The kubeconfigs are signed by a new CA, which is deleted with them."""
 
 
 @dataclass(frozen=True)
@@ -120,8 +133,8 @@ class Renderer:
         for host in self.searched:
             install = HostComponent(host=host, component="kubelet", version=version)
             with suppress(StepFailed, Unreachable):
-                output = await self.hosts.query(host, ["sha256sum", "--", path])
-                if output[:64] == approved_checksums(self.binaries, install).get("kubeadm"):
+                approved = approved_checksums(self.binaries, install)
+                if await _matches(self.hosts, host, path, approved):
                     return Program(version, host, path)
         return None
 
@@ -160,22 +173,63 @@ class Renderer:
         # The exit status is no use: without certificates, a dry run fails after these objects.
         objects = commands.parse_dry_run("\n".join(output for output, _ in results), live)
         if commands.LAST_OBJECTS[part] not in objects:
-            lines = [line for line in results[0][1].splitlines() if not line.startswith("To see")]
-            raise StepFailed(
-                f"a dry run of kubeadm {program.version} on {program.host or 'this machine'} "
-                f"failed: {lines[-1] if lines else 'it printed no objects'}"
-            )
+            raise _failure(program, results[0][1])
         return objects
 
     async def _run_on_host(
         self, program: Program, arguments: Sequence[str], files: Mapping[str, str]
     ) -> tuple[str, str]:
-        lines = (f"{n} {base64.b64encode(text.encode()).decode()}\n" for n, text in files.items())
-        argv = ["/bin/sh", "-c", _DRY_RUN, "sh", program.path, *arguments]
-        result = await self.hosts.connections.run(
-            program.host, argv, timeout=DRY_RUN_SECONDS, stdin="".join(lines)
-        )
+        result = await _run_script(self.hosts, program, _RENDER_OBJECTS, arguments, files)
         return result.out, result.err
+
+
+async def node_files(
+    hosts: SshHosts, program: Program, release: HostRelease, phases: Sequence[str], config: str
+) -> dict[str, str]:
+    """Return the files that these phases of `kubeadm init` render from `config`, by name. Of each
+    kubeconfig, only the line with the server leaves the host.
+
+    Raises:
+        StepFailed: The staged kubeadm is not the approved one, or rejects the configuration.
+    """
+    if not await _matches(hosts, program.host, program.path, release.files):
+        raise StepFailed(f"{program.path} on {program.host} does not match the approved checksum")
+    inputs = {commands.CONFIG_FILE: config}
+    result = await _run_script(hosts, program, _RENDER_FILES, phases, inputs)
+    if result.code != 0:
+        raise _failure(program, result.err)
+    files: dict[str, str] = {}
+    for line in result.out.splitlines(keepends=True):
+        name, _, text = line.partition(":")
+        files[name] = files.get(name, "") + text
+    return files
+
+
+async def _matches(hosts: SshHosts, host: str, path: str, approved: Mapping[str, str]) -> bool:
+    output = await hosts.query(host, ["sha256sum", "--", path])
+    return output[:64] == approved.get("kubeadm")
+
+
+async def _run_script(
+    hosts: SshHosts,
+    program: Program,
+    script: str,
+    arguments: Sequence[str],
+    files: Mapping[str, str],
+) -> RemoteResult:
+    lines = (f"{n} {base64.b64encode(text.encode()).decode()}\n" for n, text in files.items())
+    argv = ["/bin/sh", "-c", script, "sh", program.path, *arguments]
+    return await hosts.connections.run(
+        program.host, argv, timeout=DRY_RUN_SECONDS, stdin="".join(lines)
+    )
+
+
+def _failure(program: Program, errors: str) -> StepFailed:
+    lines = [line for line in errors.splitlines() if not line.startswith("To see")]
+    return StepFailed(
+        f"a dry run of kubeadm {program.version} on {program.host or 'this machine'} "
+        f"failed: {lines[-1] if lines else 'it printed nothing'}"
+    )
 
 
 async def _run_in_sandbox(

@@ -32,14 +32,14 @@ class SyncKubeadmConfig(Action, frozen=True, kw_only=True, tag="sync-kubeadm-con
     Attributes:
         source: The version in kubeadm-config at planning time, or "" if it is unknown.
         target: The release, or "" to keep the version.
-        host: The control plane host on which the kubeadm of a newer release migrates its ConfigMaps
-            and RBAC rules. If it is "", the step makes its changes through the API.
+        host: The control plane host on which the kubeadm of a newer release renders its ConfigMaps
+            and RBAC rules, and which keeps them for a rollback. If it is "", no host is needed.
         flags: The API server flags that pawl has set, and adds to `apiServer.extraArgs`.
     """
 
     SECONDS = 5.0  # Measured: 3 to 17 s.
     NON_DISRUPTIVE = True
-    ENDS_WITH_CHECKS = True  # kubeadm writes the version before its last phase.
+    ENDS_WITH_CHECKS = True  # The version does not show whether the objects were compared.
 
     source: OptionalVersion = ""
     target: OptionalVersion = ""
@@ -68,7 +68,7 @@ class SyncKubeadmConfig(Action, frozen=True, kw_only=True, tag="sync-kubeadm-con
 
 
 class MigrateKubeletConfig(Action, frozen=True, kw_only=True, tag="migrate-kubelet-config"):
-    """Run `kubeadm upgrade node` for a kubelet that was upgraded without it. Nothing restarts."""
+    """Migrate the files of a kubelet that was upgraded without kubeadm. Nothing restarts."""
 
     SECONDS = 3.0
     NON_DISRUPTIVE = True

@@ -45,8 +45,8 @@ class UpgradeNode(ComponentAction, frozen=True, kw_only=True, tag="upgrade-node"
         drain: Whether the pods are evicted. If not, the node is only cordoned.
         restarts: The static pods that the new kubelet restarts. On a control plane node, the API
             server first leaves the load balancer and etcd leadership is moved.
-        kubeadm: The `kubeadm upgrade` subcommand that first updates the node's configuration, or ""
-            if kubeadm does not run.
+        kubeadm: "node" if the kubelet's files first get kubeadm's migrations, or "" if they do
+            not.
         maintenance: The other work in the same drain. It precedes the kubelet upgrade, because the
             new kubelet may depend on it.
     """

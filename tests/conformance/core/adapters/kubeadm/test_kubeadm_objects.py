@@ -1,11 +1,14 @@
 """The operator's changes to kubeadm's objects, with the real kubeadm and a real API server."""
 
+import json
 import os
+import shutil
 from collections.abc import AsyncIterator, Iterator
 from copy import deepcopy
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from pawl.core.adapters.kube.client import KubeRefused
@@ -13,14 +16,14 @@ from pawl.core.adapters.kubeadm.commands import CONFIG_MAPS
 from pawl.core.formats.diffs import comparable, object_diff
 from pawl.core.formats.kubeadm_objects import KUBEADM_CONFIG, announced, main_container
 from pawl.core.model.actions import SetAddOnImages, SyncKubeadmConfig
-from pawl.core.model.errors import StepFailed
+from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.rules.coredns import WORKLOAD as COREDNS
 from support.kube_apiserver import Api, api_server
 from support.kubeadm_node import HOST, Json, Node, kubeadm_node, path_of, upgrade_steps
 from support.sampling import full
 from support.sshd import SSHD
-from support.versions import NEW, OLD
+from support.versions import NEW, OLD, PREBUILT
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),
@@ -101,7 +104,7 @@ async def test_stock_cluster_gets_the_objects_of_the_new_kubeadm(node: Node) -> 
     expected = await snapshot(node)
     expected[KUBE_PROXY]["spec"]["minReadySeconds"] = 10
     await node.init(OLD)
-    assert await node.upgrade(NEW) == []
+    await node.upgrade(NEW)
     del expected["kube-public/ConfigMap/cluster-info"]  # Only `kubeadm init` writes it.
     assert expected.items() <= (await snapshot(node)).items()
 
@@ -208,25 +211,117 @@ async def test_workstation_renders_what_the_host_renders(node: Node) -> None:
     assert not (node.directory / "ran").exists(), "a file with another checksum must not run"
 
 
-async def test_settings_survive_a_failure_after_kubeadm_has_overwritten_them(node: Node) -> None:
+async def test_stock_objects_are_those_of_kubeadm_upgrade_apply(node: Node) -> None:
     await node.init(OLD)
-    await customize(node)
-    real = node.directory / "kubeadm"
     await node.stage(NEW)
-    (node.directory / f"opt/kubelet/{NEW}/kubeadm").rename(real)
-    await node.stage(NEW, f'{real} "$@"; [ "$1" != upgrade ]')
-    role, before = "kube-system/Role/kubeadm:kubelet-config", await snapshot(node)
-    with pytest.raises(StepFailed, match="upgrade apply"):
-        await node.upgrade(NEW)
+    await node.run_kubeadm(NEW, "apply", "--yes", f"v{NEW}")
+    expected = await snapshot(node)
+    await node.init(OLD)
+    (update,) = await node.preview(NEW, upgrade_steps(NEW)[0])
+    await node.kubeadm.write(update)
+    found = await snapshot(node)
+    for objects in (expected, found):
+        del objects["kube-public/ConfigMap/cluster-info"]  # Each `kubeadm init` has its own.
+    assert found == expected
+
+
+@pytest.mark.parametrize("stage", ["before kubeadm", "after kubeadm", "after the restore"])
+async def test_objects_that_pawl_0_6_left_overwritten_are_restored(node: Node, stage: str) -> None:
+    await node.init(OLD)
+    await node.stage(NEW)
+    await customize(node)
+    anonymous = "kube-public/RoleBinding/kubeadm:bootstrap-signer-clusterinfo"
+    await node.patch(anonymous, {"subjects": [{"kind": "User", "name": "installer"}]})
+    before, plan = await snapshot(node), node.plan(NEW, upgrade_steps(NEW)[0])
+    (update,) = await node.preview(NEW, plan.steps[0].action)
+    assert await node.kubeadm.overwritten(plan, HOST, NEW) is None
+    record = json.dumps([{"update": msgspec.to_builtins(update), "overwritten": True}])
+    path = f"{node.directory}/var/epoch.objects/apply.json"
+    await node.hosts.write_file(HOST, path, None, record, 1)
+    role = "kube-system/Role/kubeadm:kubelet-config"
+    if stage == "after kubeadm":
+        await node.run_kubeadm(NEW, "apply", "--yes", f"v{NEW}")
+        assert RULE not in (await node.get(role))["rules"]
+    elif stage == "after the restore":
+        await node.kubeadm.write(update)
+    await node.patch(role, {"metadata": {"annotations": {"edited": "later"}}})
+    before[role]["metadata"]["annotations"] = {"edited": "later"}
+
+    await node.kubeadm.write(await node.kubeadm.overwritten(plan, HOST, NEW))
+    assert before.items() <= (await snapshot(node)).items(), "the state after an abort"
+
+    await node.upgrade(NEW)
+    assert await node.kubeadm.overwritten(plan, HOST, NEW) is None
+    await roll_back(node, OLD, before)
+    before[KUBE_PROXY]["spec"]["minReadySeconds"] = 10
     assert before.items() <= (await snapshot(node)).items()
 
-    # A killed process cannot restore them, so the next attempt does.
-    stock = await node.get(role)
-    stock["rules"].remove(RULE)
-    await node.client.send("PUT", path_of(role), stock, Json)
-    await node.stage(NEW)
-    assert role in [change.subject for change in await node.upgrade(NEW)]
-    assert RULE in (await node.get(role))["rules"]
+
+def drop_connection_after_each_write(node: Node, writes: list[str]) -> None:
+    """Lose the response to every request that changes the API or the host, and list those."""
+
+    def lossy(send: Any, is_write: Any) -> Any:
+        async def call(*arguments: Any, **options: Any) -> Any:
+            result = await send(*arguments, **options)
+            if is_write(arguments):
+                writes.append(str(arguments[3] if arguments[0] == HOST else arguments[1]))
+                raise Unreachable("the connection was lost")
+            return result
+
+        return call
+
+    node.client.done = lossy(node.client.done, lambda arguments: arguments[0] != "DELETE")
+    node.hosts.guarded = lossy(node.hosts.guarded, lambda _: True)
+
+
+@pytest.mark.conda
+async def test_no_edit_is_lost_after_any_write_of_an_upgrade(node: Node) -> None:
+    """An abort leaves the state after the last write, and a resumed run continues from it."""
+    old, new = PREBUILT
+    kubelet = node.directory / "lib/kubelet"
+    config, socket = "# Edited.\nkind: KubeletConfiguration\nmaxPods: 9\n", "unix:///run/a.sock"
+
+    async def create_cluster() -> None:
+        await node.init(old)
+        await node.stage(new)
+        await customize(node)
+        shutil.rmtree(node.directory / "var/epoch.objects", ignore_errors=True)
+        (kubelet / "instance-config.yaml").unlink(missing_ok=True)
+        (kubelet / "config.yaml").write_text(config)
+        flags = f'KUBELET_KUBEADM_ARGS="-v=4 --container-runtime-endpoint={socket}"\n'
+        (kubelet / "kubeadm-flags.env").write_text(flags)
+
+    def files() -> dict[str, str]:
+        return {file.name: file.read_text() for file in kubelet.iterdir()}
+
+    await create_cluster()
+    await node.upgrade(new)
+    upgraded, upgraded_files = await snapshot(node), files()
+    await create_cluster()
+    before, writes = await snapshot(node), list[str]()
+    drop_connection_after_each_write(node, writes)
+    for _ in range(30):
+        try:
+            await node.upgrade(new)
+            break
+        except Unreachable:
+            for name, found in (await snapshot(node)).items():
+                assert found in (before.get(name), upgraded[name]), (name, writes)
+            now = files()
+            assert now["config.yaml"].startswith(config)
+            assert "-v=4" in now["kubeadm-flags.env"]
+            assert socket in now["config.yaml"] + now["kubeadm-flags.env"], writes
+            annotations = (await node.get(f"Node/{HOST}"))["metadata"].get("annotations")
+            assert annotations or socket in now["instance-config.yaml"], writes
+    found = await snapshot(node)
+    assert all(found[name] == upgraded[name] for name in found if "cluster-info" not in name)
+    assert files() == upgraded_files
+    assert len(writes) == len(set(writes)) >= 10, "each change is made once"
+
+    del node.client.done, node.hosts.guarded
+    await roll_back(node, old, before)
+    before[KUBE_PROXY]["spec"]["minReadySeconds"] = 10
+    assert before.items() <= (await snapshot(node)).items()
 
 
 def fields(value: Any, path: Field = ()) -> Iterator[Field]:

@@ -1,4 +1,4 @@
-"""Run real kubeadm binaries through sshd and the guard, against a real API server."""
+"""Run real kubeadm binaries through sshd, against a real API server."""
 
 import os
 from collections.abc import AsyncIterator, Iterator
@@ -16,7 +16,16 @@ from pawl.core.model.facts.add_ons import KUBE_PROXY, KUBEADM_ADD_ONS
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
 from support.kube_apiserver import Api, api_server
-from support.kubeadm_node import CORE, HOST, SOCKET, Json, Node, kubeadm_node, upgrade_steps
+from support.kubeadm_node import (
+    CORE,
+    HOST,
+    SOCKET,
+    Json,
+    Node,
+    kubeadm_node,
+    path_of,
+    upgrade_steps,
+)
 from support.sshd import SSHD
 from support.versions import NEW, OLD
 
@@ -64,7 +73,7 @@ async def test_kubeadm_without_upgrade_phases_keeps_every_setting(
     assert coredns in await rig.kubeadm.list_images(HOST, new, await kube.kubeadm_config())
     assert not any(update.conflicts for update in await rig.preview(new, *upgrade_steps(new)))
 
-    assert await rig.upgrade(new) == []
+    await rig.upgrade(new)
 
     stored = yaml.safe_load(await kube.kubeadm_config())
     assert stored["kubernetesVersion"] == f"v{new}"
@@ -135,7 +144,20 @@ async def test_missing_kubelet_config_map_is_not_replaced_with_defaults(rig: Nod
     await rig.init(OLD)
     await rig.client.done("DELETE", f"{CORE}/configmaps/kubelet-config", None)
     with pytest.raises(StepFailed, match="kubelet-config is missing"):
-        await rig.kubeadm.upgrade(HOST, "apply", await rig.stage("1.30.3", "true"), 1)
+        await rig.preview(OLD, *upgrade_steps(OLD))
+
+
+@pytest.mark.conda
+@pytest.mark.parametrize(("source", "is_bound"), [("1.28.4", True), ("1.29.4", False)])
+async def test_cluster_admins_are_bound_if_the_upgrade_skips_kubeadm_1_29(
+    rig: Node, source: str, is_bound: bool
+) -> None:
+    await rig.init("1.30.3")
+    binding = "ClusterRoleBinding/kubeadm:cluster-admins"
+    await rig.client.done("DELETE", path_of(binding), None, 404)
+    await ApiKube(rig.client).set_kubeadm_version(source, lower=True)
+    await rig.upgrade("1.30.3")
+    assert (binding in await rig.objects()) == is_bound
 
 
 async def test_old_kube_proxy_pods_are_deleted_only_on_control_planes(rig: Node) -> None:
