@@ -120,10 +120,12 @@ def _shown_argument(argument: str) -> str:
 def _text_lines(old: str, new: str) -> Iterator[str]:
     """Yield the numbers of the removed and added lines, or the lines that only set a version."""
     before, after = old.splitlines(), new.splitlines()
-    for change, *ends in difflib.SequenceMatcher(None, before, after).get_opcodes():
+    opcodes = difflib.SequenceMatcher(None, before, after).get_opcodes()
+    for change, old_start, old_end, new_start, new_end in opcodes:
         if change == "equal":
             continue
-        for sign, lines, start, end in (("-", before, *ends[:2]), ("+", after, *ends[2:])):
+        sides = (("-", before, old_start, old_end), ("+", after, new_start, new_end))
+        for sign, lines, start, end in sides:
             changed = lines[start:end]
             versions = [line for line in changed if _VERSION_LINE.fullmatch(line)]
             yield from (f"{sign} {line}" for line in versions)

@@ -276,8 +276,8 @@ class ManifestFinder(ABC):
                 "checked"
             )
         empty = [path for path, is_blank in self._without_objects if is_blank]
-        if names := [p for p in map(display_path, (*self._other_files, *empty)) if p not in unread]:
-            out.append(f"{abbreviate(names, 3)}: no Kubernetes object, so nothing was checked")
+        if idle := [p for p in map(display_path, (*self._other_files, *empty)) if p not in unread]:
+            out.append(f"{abbreviate(idle, 3)}: no Kubernetes object, so nothing was checked")
         if self._excluded:
             out.append(f"{self._excluded} files and directories were skipped by --exclude")
         return tuple(out)
