@@ -70,15 +70,23 @@ class Preview:
         not complete, or None if there is none. Later changes of the operator stay."""
         for saved in await self.saved.on_host(host, "apply"):
             if saved.overwritten and saved.update.version == version:
-                before = saved.update.before
-                inputs = {name: before.get(name) for name in commands.CONFIG_MAPS}
-                _, written = await self.renderer.outputs(host, "apply", version, inputs)
-                for subject, content in written.items():
-                    (written[subject],) = await objects.with_defaults(self.client, subject, content)
-                live = await self._read(written)
-                after = kubeadm_objects.reverted(live, ObjectUpdate(before=before, after=written))
+                written = await self._written_by_kubeadm(saved.update)
+                live = await self._read(written.after)
+                after = kubeadm_objects.reverted(live, written)
                 return ObjectUpdate(before=live, after={k: v for k, v in after.items() if v})
         return None
+
+    async def _written_by_kubeadm(self, saved: ObjectUpdate) -> ObjectUpdate:
+        """Return the update that `kubeadm upgrade apply` made in place of a saved one."""
+        if self.plan.is_rollback and not await self.renderer.can_run(saved.version):
+            # Every change since then counts as kubeadm's, and the plan shows its reversal.
+            live = await self._read(saved.after)
+            return ObjectUpdate(before=saved.before, after={k: v for k, v in live.items() if v})
+        inputs = {name: saved.before.get(name) for name in commands.CONFIG_MAPS}
+        _, written = await self.renderer.outputs("", "apply", saved.version, inputs)
+        for subject, content in written.items():
+            (written[subject],) = await objects.with_defaults(self.client, subject, content)
+        return ObjectUpdate(before=saved.before, after=written)
 
     async def _apply(self, step: Step, action: SyncKubeadmConfig, current: str) -> ObjectUpdate:
         """Predict the cluster-wide part of `kubeadm upgrade apply`. If kubeadm can run neither on a
@@ -151,12 +159,19 @@ class Preview:
                 f"a dry run of the update of {subject} failed: {error.failure.message}"
             ) from error
 
-    async def _revert(self, part: str, subject: str) -> tuple[Objects, dict[str, Json]]:
+    async def _revert(
+        self, part: str, subject: str, configured: str = ""
+    ) -> tuple[Objects, dict[str, Json]]:
         """Return the live objects, and the objects without the upgrades to minor versions above the
-        plan's target. Without saved objects, as after a run of pawl 0.5, they are the same."""
+        plan's target. Without saved objects, as after a run of pawl 0.5, they are the same.
+        `configured` is the version in kubeadm-config."""
         target = minor_of(self.plan.target.kubernetes)
-        saved = [each.update for each in await self.saved.load(self.hosts, part)]
-        newer = [update for update in saved if target and Minor.parse(update.version) > target]
+        newer = []
+        for saved in await self.saved.load(self.hosts, part):
+            if saved.overwritten and saved.update.version == configured:
+                newer.append(await self._written_by_kubeadm(saved.update))
+            elif target and Minor.parse(saved.update.version) > target:
+                newer.append(saved.update)
         live = await self._read({subject, *(name for update in newer for name in update.after)})
         result = live
         for update in newer:
@@ -178,7 +193,9 @@ class Preview:
         live: Objects = await self._read([KUBEADM_CONFIG])
         after = {KUBEADM_CONFIG: deepcopy(live[KUBEADM_CONFIG] or {})}
         if is_lower:
-            live, after = await self._revert("apply", KUBEADM_CONFIG)
+            text = after[KUBEADM_CONFIG]["data"][CLUSTER_CONFIGURATION]
+            configured = kubeadm_config.parse_state(text).version
+            live, after = await self._revert("apply", KUBEADM_CONFIG, configured)
         data = after[KUBEADM_CONFIG]["data"]
         text = data[CLUSTER_CONFIGURATION]
         if action.flags:

@@ -16,6 +16,7 @@ from pawl.core.adapters.kubeadm.commands import CONFIG_MAPS
 from pawl.core.formats.diffs import comparable, object_diff
 from pawl.core.formats.kubeadm_objects import KUBEADM_CONFIG, announced, main_container
 from pawl.core.model.actions import SetAddOnImages, SyncKubeadmConfig
+from pawl.core.model.changes import ObjectUpdate
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.rules.coredns import WORKLOAD as COREDNS
@@ -225,6 +226,29 @@ async def test_stock_objects_are_those_of_kubeadm_upgrade_apply(node: Node) -> N
     assert found == expected
 
 
+async def save_like_pawl_0_6(node: Node, update: ObjectUpdate) -> None:
+    record = json.dumps([{"update": msgspec.to_builtins(update), "overwritten": True}])
+    path = f"{node.directory}/var/epoch.objects/apply.json"
+    await node.hosts.write_file(HOST, path, None, record, 1)
+
+
+@pytest.mark.parametrize("has_kubeadm", [True, False])
+async def test_rollback_restores_what_pawl_0_6_left_overwritten(
+    node: Node, has_kubeadm: bool
+) -> None:
+    await node.init(OLD)
+    await node.stage(NEW)
+    await customize(node)
+    before = await snapshot(node)
+    await save_like_pawl_0_6(node, *await node.preview(NEW, upgrade_steps(NEW)[0]))
+    await node.run_kubeadm(NEW, "apply", "--yes", f"v{NEW}")
+    if not has_kubeadm:
+        del node.staged[NEW]
+    plan = msgspec.structs.replace(node.plan(OLD, SyncKubeadmConfig(target=OLD)), kind="rollback")
+    await node.kubeadm.write(*await node.kubeadm.preview(plan, plan.steps, [HOST]))
+    assert before.items() <= (await snapshot(node)).items()
+
+
 @pytest.mark.parametrize("stage", ["before kubeadm", "after kubeadm", "after the restore"])
 async def test_objects_that_pawl_0_6_left_overwritten_are_restored(node: Node, stage: str) -> None:
     await node.init(OLD)
@@ -235,9 +259,7 @@ async def test_objects_that_pawl_0_6_left_overwritten_are_restored(node: Node, s
     before, plan = await snapshot(node), node.plan(NEW, upgrade_steps(NEW)[0])
     (update,) = await node.preview(NEW, plan.steps[0].action)
     assert await node.kubeadm.overwritten(plan, HOST, NEW) is None
-    record = json.dumps([{"update": msgspec.to_builtins(update), "overwritten": True}])
-    path = f"{node.directory}/var/epoch.objects/apply.json"
-    await node.hosts.write_file(HOST, path, None, record, 1)
+    await save_like_pawl_0_6(node, update)
     role = "kube-system/Role/kubeadm:kubelet-config"
     if stage == "after kubeadm":
         await node.run_kubeadm(NEW, "apply", "--yes", f"v{NEW}")
