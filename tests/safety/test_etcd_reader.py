@@ -259,3 +259,10 @@ def test_member_is_read_at_its_hosts_address_instead_of_its_advertised_one() -> 
     listing = api.MemberList(members=(api.MemberEntry(id=1, name="h1", client_urls=(url(9),)),))
     (member,), _ = read(running(1, members=listing))
     assert (member.client_url, member.healthy) == (url(1), True)
+
+
+@pytest.mark.parametrize("alarm", ["NOSPACE", "CORRUPT"])
+def test_alarm_of_a_removed_member_belongs_to_the_cluster(alarm: str) -> None:
+    alarms = api.Alarms(alarms=(api.Alarm(member=9, alarm=alarm),))
+    members, _ = read(running(1, alarms=alarms), running(2), running(3))
+    assert [m.alarms for m in members] == [(f"{alarm} (of a removed member)",)] * 3

@@ -40,6 +40,8 @@ from support.sim.step_context import (
 GROUP, FIRST_NEW = "control-plane", "control-plane-new-1"
 PATCH, UPGRADE = Target(kubernetes="1.33.9"), Target(kubernetes="1.33.9", etcd="3.6.14")
 member = partial(edit, edits.member)
+SILENT = member("cp-1", healthy=False, version=None)
+"""A member that pawl cannot reach, and that nothing confirms to be down."""
 NO_MEMBERS = edit(replace, members=())
 
 
@@ -81,6 +83,12 @@ def four_members(state: ClusterState) -> ClusterState:
         ([], 3, "holds"),
         ([], 4, "retry"),
         ([down(1)], 4, "holds"),
+        ([SILENT], 4, "retry"),
+        ([SILENT], 3, "holds"),
+        ([down(1), member("cp-1", is_connected=True)], 4, "retry"),
+        ([SILENT, unstarted("cp-1")], 4, "holds"),
+        ([SILENT, member("cp-1", is_connected=True), unstarted("cp-1")], 4, "retry"),
+        ([unstarted("cp-1")], 4, "retry"),
         ([member("cp-1", learner=True)], 4, "holds"),
         ([down(3)], 3, "holds"),
         ([member("cp-3", healthy=False), member("cp-4", healthy=False)], 0, "retry"),
@@ -213,6 +221,7 @@ BEHIND = member("cp-2", raft_index=10**6)
         ([four_members, down(3)], {"surge": True, "discarding": True}, "holds"),
         ([BEHIND], {}, "retry"),
         ([BEHIND, down(1)], {}, "holds"),
+        ([SILENT], {"surge": True}, "retry"),
         ([NO_MEMBERS], {}, "unknown"),
     ],
 )
@@ -339,10 +348,20 @@ async def test_last_old_member_stays_until_the_approval(
         assert outcome(await membership.is_approved(ctx, member_id(ctx.state, "cp-1"))) == expected
 
 
+@pytest.mark.parametrize(
+    ("changed", "expected"),
+    [
+        ([], "retry"),
+        ([SILENT], "retry"),
+        ([SILENT, member("cp-1", learner=True)], "holds"),
+        ([down(1)], "holds"),
+    ],
+)
 @virtual
-async def test_abandoned_member_that_works_again_is_kept() -> None:
-    async with replacing() as (ctx, _):
-        assert outcome(await membership._is_abandoned(ctx, member_id(ctx.state, "cp-1"))) == "retry"
+async def test_abandoned_member_that_may_vote_is_kept(changed: list[Edit], expected: str) -> None:
+    async with replacing(*changed) as (ctx, _):
+        verdict = await membership._is_abandoned(ctx, member_id(ctx.state, "cp-1"))
+        assert outcome(verdict) == expected
 
 
 @virtual

@@ -126,6 +126,14 @@ def links(state: ClusterState, *broken: str, error: str = "") -> SimpleNamespace
         ([], "etcd-1", ["23", "32"], "", "etcd-2 and etcd-3 is down"),
         ([], "etcd-2", ["23", "32"], "", None),
         ([unhealthy(1)], "etcd-1", ["23", "32"], "", None),
+        ([edit(edits.etcd_down, "etcd-1"), unhealthy(2)], "etcd-1", ["23", "32"], "", None),
+        (
+            [edit(edits.member, "etcd-1", healthy=False, version=None), unhealthy(2)],
+            "etcd-1",
+            ["23", "32"],
+            "",
+            "etcd-2 and etcd-3 is down",
+        ),
         ([edit(edits.etcd_down, "etcd-3")], "", ["23", "32"], "", None),
     ],
 )
@@ -436,3 +444,11 @@ async def test_failed_transfer_is_journaled_with_its_cause() -> None:
     journal = repr(simulated.journal.entries)
     assert "move-leader" in journal
     assert "leadership did not move to etcd-2: timed out" in journal
+
+
+@pytest.mark.parametrize(
+    ("alarm", "start"),
+    [("NOSPACE", "Compact"), ("CORRUPT", "Compare"), ("CORRUPT (of a removed member)", "Run")],
+)
+def test_only_the_alarm_of_a_present_member_needs_a_repair(alarm: str, start: str) -> None:
+    assert quorum.alarm_remedy(alarm).split()[0] == start

@@ -113,6 +113,24 @@ async def test_machine_that_the_group_launches_after_the_stop_works(remedy: str)
     assert_settled(cluster)
 
 
+@pytest.mark.parametrize(
+    ("outdated", "published"),
+    [(1, ["1.36.1", "1.36.0"]), (2, ["1.36.1", "1.36.0"]), (3, ["1.36.1"])],
+)
+@virtual
+async def test_only_a_version_that_the_template_had_is_published_again(
+    outdated: int, published: list[str]
+) -> None:
+    cluster, group, _ = with_broken_release("worker", surge=True)
+    for name in sorted(group.revisions)[:outdated]:
+        group.revisions[name], node = 0, cluster.world.nodes[name]
+        node.kubelet = node.kube_proxy = "1.34.1"
+    ended = await run_plan(cluster, build_plan(cluster, target_for("worker")))
+    assert changes(cluster, "publish") == [f"default {version}" for version in published]
+    assert ("-var=version={version}" in ended.why) == (outdated == 3)
+    assert "1.34.1" not in ended.why
+
+
 @virtual
 async def test_template_stays_after_its_canary_has_passed() -> None:
     cluster = grouped("worker")

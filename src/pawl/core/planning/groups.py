@@ -147,7 +147,7 @@ def newer_template(draft: Draft, group: Group, release: Version) -> str:
 
 def publish(draft: Draft, group: Group, target: Version, source: str = "") -> None:
     """Add the step that updates a group's template, unless the plan already has it. `source` is the
-    template's previous version, and defaults to the version of the old machines."""
+    template's previous version. It defaults to the observed one, or to the oldest machine's."""
     if (group.name, target) in draft.published:
         return
     unknown = GroupConfig(name=group.name, role=group.role)
@@ -165,7 +165,10 @@ def publish(draft: Draft, group: Group, target: Version, source: str = "") -> No
             f"the upgrade to {target} first.",
             Code.TEMPLATE_SKIPS_VERSION,
         )
-    others = (v for v in _versions(draft, group) if v != target)
+    others = [v for v in _versions(draft, group) if v != target]
+    observed = machines.template_version(draft.state, draft.state.group(group.name) or group)
+    if observed and Version.parse(observed) < target:
+        others = [Version.parse(observed)]
     action = PublishTemplate(
         group=group.name,
         role=group.role,

@@ -12,7 +12,7 @@ from pawl.core.model.facts.cluster import ClusterState, Installed, Unread
 from pawl.core.model.findings import Code, Finding
 from pawl.core.model.plural import abbreviate, counted
 from pawl.core.model.version import has_reached, minor_of
-from pawl.core.rules import health, outages
+from pawl.core.rules import health, outages, quorum
 from pawl.core.rules.etcd_data import old_binary_blocker
 from pawl.core.rules.health import Health
 from pawl.core.rules.host_faults import (
@@ -211,14 +211,13 @@ def _lost_hosts(state: ClusterState) -> Iterator[Cause]:
 
 def _alarms(state: ClusterState) -> Iterator[Cause]:
     if alarms := sorted({alarm for member in state.members for alarm in member.alarms}):
-        fix = "Compact and defragment etcd" if alarms == ["NOSPACE"] else "Replace the member"
         yield Cause(
             component="etcd",
             hosts=tuple(member.host for member in state.members if member.alarms),
             summary=f"etcd has the alarm {', '.join(alarms)}, so it rejects writes.",
             version="is-not",
             reason="the alarm is stored in etcd's data",
-            remedy=f"{fix}, and then run `etcdctl alarm disarm`.",
+            remedy=quorum.alarm_remedy(alarms[0]),
             is_outage=False,
         )
 

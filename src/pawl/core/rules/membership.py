@@ -30,18 +30,26 @@ def has_address(member: EtcdMember, address: str) -> bool:
     return bool(address) and any(host_and_port(url)[0] == address for url in member.peer_urls)
 
 
+def is_down(state: ClusterState, member: EtcdMember) -> bool:
+    """Return whether a stacked member is confirmed to be down, or no machine has its address. One
+    that only fails to respond to pawl may still vote."""
+    if member.healthy or member.is_connected:
+        return False
+    return state.host(member.host) is None or outages.is_machine_down(state, member.host)
+
+
 def blocks_join(state: ClusterState, host: str) -> bool:
     """Return whether a machine's stacked member is confirmed to be down. etcd then accepts no new
     member, so the machine must be removed before its successor can join."""
     member = state.member(host) if state.api_server(host) else None
-    return member is not None and not member.healthy and outages.is_machine_down(state, host)
+    return member is not None and is_down(state, member)
 
 
 def can_remove(state: ClusterState, member_id: str, min_voters: int) -> Verdict:
     """Check that etcd has a healthy quorum without a member.
 
     Args:
-        min_voters: The number of voters that must remain if the member is a healthy voter.
+        min_voters: The number of voters that must remain unless the member is a learner or down.
     """
     member = next((m for m in state.members if m.member_id == member_id), None)
     if member is None:
@@ -56,7 +64,7 @@ def can_remove(state: ClusterState, member_id: str, min_voters: int) -> Verdict:
         )
     if not any(m.leader for m in others):
         return Violated(f"no voter besides {subject} is the leader.")
-    if member.healthy and not member.learner and len(others) < min_voters:
+    if not (member.learner or is_down(state, member)) and len(others) < min_voters:
         return Violated(f"etcd would have fewer than {min_voters} voters without {subject}.")
     return HOLDS
 

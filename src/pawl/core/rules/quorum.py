@@ -15,6 +15,7 @@ downtime, and the other member of a pair must be healthy before each restart.
 """
 
 from pawl.core.model.facts.cluster import ClusterState, EtcdMember
+from pawl.core.model.facts.etcd_settings import OF_REMOVED_MEMBER
 from pawl.core.rules import health
 
 
@@ -97,6 +98,18 @@ def stop_blocker(state: ClusterState, host: str) -> str | None:
     if learners:
         return f"etcd member {', '.join(learners)} is a learner: promote or remove it first."
     return alarm_blocker(state)
+
+
+def alarm_remedy(alarm: str) -> str:
+    """Return how to end an alarm, as a sentence."""
+    if alarm.endswith(OF_REMOVED_MEMBER):
+        return "Run `etcdctl alarm disarm`."
+    if alarm.upper() == "NOSPACE":
+        return "Compact and defragment etcd, and then run `etcdctl alarm disarm`."
+    return (
+        "Compare the members with `etcdctl endpoint hashkv`, replace the member that differs, and "
+        "then run `etcdctl alarm disarm`."
+    )
 
 
 def alarm_blocker(state: ClusterState) -> str | None:

@@ -12,6 +12,7 @@ from pawl.core.engine.concurrent import gather, with_background_task
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts.cluster import ClusterState, EtcdMember
 from pawl.core.ports.etcd import Etcd
+from pawl.core.rules import health
 
 
 async def link_blocker(etcd: Etcd, state: ClusterState, stopping: str = "") -> str | None:
@@ -66,9 +67,10 @@ def _links_to_check(state: ClusterState, stopping: str) -> list[tuple[EtcdMember
 
     A linearizable read proves a member's link to the leader. The links of a member that is about to
     stop are not needed. Members that do not respond are left to the quorum check, which also always
-    allows the restart of an unhealthy member.
+    allows the restart of a member that has failed.
     """
-    if any(m.host == stopping and not m.healthy for m in state.voters):
+    is_cut_off = any(m.host == stopping and m.version and not m.healthy for m in state.voters)
+    if is_cut_off or health.assess(state, stopping, "etcd").status == "down":
         return []
     return [
         (a, b)

@@ -24,6 +24,7 @@ from pawl.core.adapters.etcd.members import client_url, hosts_of
 from pawl.core.adapters.etcd.peer_traffic import active_peers
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.cluster import Certificate, EtcdMember, Unread
+from pawl.core.model.facts.etcd_settings import OF_REMOVED_MEMBER
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.version import parse_reported_version
 
@@ -65,9 +66,12 @@ class EtcdReader:
             found = tuple(_unlisted_member(a, silent_peers, cluster_id) for a in results)
             return (), (*unread, Unread(source="etcd member list", why=why, endpoints=found))
         alarms: dict[int, set[str]] = {}
-        for response in results:
+        for response in own:
             for number, alarm in response.alarms:
                 alarms.setdefault(number, set()).add(alarm)
+        # An alarm outlives its member, and still stops the writes of the whole cluster.
+        removed = alarms.keys() - {entry.id for entry in listing.members}
+        inherited = {f"{alarm}{OF_REMOVED_MEMBER}" for n in removed for alarm in alarms[n]}
         by_host = {a.host.name: a for a in results}
         host_by_member = hosts_of(listing.members, hosts)
         members: list[EtcdMember] = []
@@ -87,7 +91,7 @@ class EtcdReader:
                 )
             if host:
                 listed_hosts.add(host.name)
-            raised = sorted(alarms.get(entry.id, ()))
+            raised = sorted(alarms.get(entry.id, set()) | inherited)
             member = _member(entry, host, endpoint_result, raised, cluster_id)
             if silent_peers is not None and member.version is None:
                 member = replace(member, is_connected=member.member_id in silent_peers)

@@ -24,7 +24,9 @@ ESTABLISHED = "established"
 WITHDRAWN = "withdrawn"
 """The milestone of a publish step whose canary has failed. It stores the version that pawl has
 published instead, and is "" once the step's own version is published again."""
-LASTING_MILESTONES = (SUCCESSORS, REVISION, IMAGES, ESTABLISHED)
+PREVIOUS = "previous-version"
+"""The milestone that stores the template's version before a publish, or "" if it was unknown."""
+LASTING_MILESTONES = (SUCCESSORS, REVISION, IMAGES, ESTABLISHED, PREVIOUS)
 """The milestones that are kept after their step is done, because later steps read them."""
 
 

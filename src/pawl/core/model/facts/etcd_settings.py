@@ -11,6 +11,9 @@ from typing import Literal
 
 import msgspec
 
+OF_REMOVED_MEMBER = " (of a removed member)"
+"""The suffix of an etcd alarm whose member is gone. Every remaining member reports that alarm."""
+
 Source = Literal["flag", "environment", "config-file"]
 CONFIG_FILE = "--config-file"
 

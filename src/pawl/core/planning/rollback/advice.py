@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from pawl.core.model.actions import InstallAddOn, PublishTemplate, ReplaceMachine, UpgradeAddOns
 from pawl.core.model.actions.action import ComponentAction
-from pawl.core.model.actions.groups import WITHDRAWN
+from pawl.core.model.actions.groups import PREVIOUS, WITHDRAWN
 from pawl.core.model.commands import suggestion
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Step
@@ -135,9 +135,9 @@ def published_template_notes(plan: Plan, view: RunState, state: ClusterState) ->
             remedy = f"Do not revert it, because the cluster can no longer run {action.source}."
         else:
             first = "" if action.command else "revert the template and "
-            remedy = suggestion(
-                t"To return to {action.source}, {first}run `pawl rollback {view.run}`."
-            )
+            is_observed = progress.milestones.get(PREVIOUS, action.source) == action.source
+            previous = action.source if is_observed else "the previous version"
+            remedy = suggestion(t"To return to {previous}, {first}run `pawl rollback {view.run}`.")
         yield (
             f"The template for {action.target} {'is still' if is_certain else 'may be'} "
             f"published, so group {action.group} uses it for every new machine. {remedy}"

@@ -16,7 +16,7 @@ from pawl.core.model.version import Version, minor_of
 from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.release_data.etcd_rules import RemovedEtcdFlag
 from pawl.core.release_data.known_problems import fixed_release, known_problems
-from pawl.core.rules import etcd, health, interrupted
+from pawl.core.rules import etcd, health, interrupted, quorum
 from pawl.core.rules.etcd import MAX_LAG_ENTRIES
 
 MAX_QUOTA_RATIO = 0.8
@@ -79,12 +79,7 @@ def clean(facts: Facts) -> Iterator[Finding]:
     """
     for m in facts.state.members:
         for alarm in m.alarms:
-            remedy = (
-                "Compact etcd, defragment each member, then run `etcdctl alarm disarm`."
-                if alarm.upper() == "NOSPACE"
-                else "Compare the members with `etcdctl endpoint hashkv`, and rebuild the one that "
-                "differs."
-            )
+            remedy = quorum.alarm_remedy(alarm)
             yield finding(Code.ETCD_ALARM, _subject(m), f"has an active {alarm} alarm.", remedy)
         if m.learner and m.host not in machines.in_replacement(facts.state):
             yield finding(Code.ETCD_LEARNER, _subject(m), "is a learner.")

@@ -13,7 +13,7 @@ from pawl.core.engine.context import Context
 from pawl.core.model.actions import Finalization
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated, violated_if
 from pawl.core.model.errors import Temporary, Unreachable
-from pawl.core.model.facts.cluster import EtcdMember
+from pawl.core.model.facts.cluster import ClusterState, EtcdMember
 from pawl.core.model.facts.groups import GroupRole, Machine
 from pawl.core.model.version import Minor
 from pawl.core.rules import membership
@@ -95,7 +95,7 @@ async def can_remove(ctx: Context, control: GroupControl, member_id: str) -> Ver
     if (verdict := membership.can_remove(state, member_id, min_voters)) != HOLDS:
         return verdict
     member = next(m for m in state.members if m.member_id == member_id)
-    if record.discarding or not member.healthy:
+    if record.discarding or membership.is_down(state, member):
         return HOLDS
     return violated_if(etcd_health.stop_blocker(member.host, MAX_LAG_ENTRIES, state))
 
@@ -151,7 +151,7 @@ async def clear_way(ctx: Context, control: GroupControl, new: Machine | None) ->
 
 async def remove_abandoned(ctx: Context, control: GroupControl, failed: str = "") -> None:
     """Remove the members that the run's deleted machines have left, and the member of the machine
-    with the ID `failed` unless it works. Each of them would keep the next machine from joining."""
+    with the ID `failed` if it casts no vote. Each would keep the next machine from joining."""
     active = [m for m in (await control.describe()).active if m.id != failed]
     existing = {machine.id for machine in active}
     ids = {value for key, value in _recorded(ctx, _MEMBER).items() if key not in existing}
@@ -160,7 +160,7 @@ async def remove_abandoned(ctx: Context, control: GroupControl, failed: str = ""
         return
     state = await etcd_health.observe_members(ctx)
     in_use = {m.member_id for machine in active for m in membership.members_on(state, machine)}
-    for member in (m for m in state.members if not m.healthy):
+    for member in (m for m in state.members if _casts_no_vote(state, m)):
         owners = [key for key, address in gone.items() if membership.has_address(member, address)]
         if owners and member.member_id not in in_use:
             ctx.reach(_MEMBER + owners[0], member.member_id)
@@ -173,8 +173,12 @@ async def remove_abandoned(ctx: Context, control: GroupControl, failed: str = ""
             pass
 
 
+def _casts_no_vote(state: ClusterState, member: EtcdMember) -> bool:
+    return member.learner or membership.is_down(state, member)
+
+
 async def _is_abandoned(ctx: Context, member_id: str) -> Verdict:
     state = await ctx.observe(parts=etcd_health.ETCD)
-    if any(m.member_id == member_id and m.healthy for m in state.members):
-        return Violated(f"etcd member {member_id} works again.")
+    if any(m.member_id == member_id and not _casts_no_vote(state, m) for m in state.members):
+        return Violated(f"etcd member {member_id} may work again.")
     return membership.can_remove(state, member_id, 0)

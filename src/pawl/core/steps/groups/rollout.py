@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from pawl.core.engine import gate
 from pawl.core.engine.context import Condition, Context
 from pawl.core.model.actions import PublishTemplate, ReplaceMachine, VerifyGroup
-from pawl.core.model.actions.groups import IMAGES, GroupAction
+from pawl.core.model.actions.groups import IMAGES, PREVIOUS, GroupAction
 from pawl.core.model.errors import NEXT_ACTION, StepFailed
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
@@ -36,6 +36,9 @@ _HANDLED = "handled "
 
 @performs(PublishTemplate)
 async def publish_template(action: PublishTemplate, ctx: Context) -> str:
+    if not ctx.has_reached(PREVIOUS):
+        before = ctx.state.group(action.group)
+        ctx.reach(PREVIOUS, machines.template_version(ctx.state, before) if before else "")
     # A command can reset the group's size, so surges end first. A missing machine is created
     # afterward, from the new template.
     notes = await settle_replacements(ctx, surges_only=True)

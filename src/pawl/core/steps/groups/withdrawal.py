@@ -1,17 +1,20 @@
 """Publish a group's previous template again after its canary has failed.
 
 A group can launch a machine at any time, so a template that does not work must not outlast the
-run. A resumed run publishes the new version again before it replaces a machine.
+run. pawl publishes only the version that the plan names and that it has observed in the template.
+A resumed run publishes the new version again before it replaces a machine.
 """
 
 from msgspec.structs import replace
 
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import PublishTemplate, ReplaceMachine
+from pawl.core.model.actions.groups import PREVIOUS
 from pawl.core.model.conditions import HOLDS, Holds, Unknown, Verdict, Violated
 from pawl.core.model.errors import NEXT_ACTION, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.redaction import format_command
 from pawl.core.model.settings.add_ons import VERSION
 from pawl.core.model.version import Minor, minor_of
 from pawl.core.rules import skew
@@ -49,6 +52,13 @@ async def _withdraw(ctx: Context, action: PublishTemplate) -> str:
 
     try:
         if template.withdrawal(ctx, action) != previous:
+            milestones = ctx.view().step(template.rollout_steps(ctx, action)[0].id).milestones
+            if milestones.get(PREVIOUS) != previous:
+                return (
+                    f"pawl has not observed which version the template of group {name} had, so it "
+                    f"keeps {action.target}. To revert it, run `{format_command(action.command)}` "
+                    "with that version."
+                )
             if not isinstance(verdict := await is_allowed(), Holds):
                 return f"pawl did not return group {name} to {previous}: {verdict.reason}"
             if not template.withdrawal(ctx, action):
