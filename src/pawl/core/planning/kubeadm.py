@@ -34,7 +34,8 @@ def prepend_image_staging(draft: Draft, state: ClusterState) -> None:
     pullers = [
         host
         for node in state.nodes
-        if node.ready and (host := state.host(node.host)) and "crictl" not in host.missing_tools
+        if node.ready and (host := state.host(node.host))
+        if host.ssh and "crictl" not in host.missing_tools
     ]
     kubeadm_hosts: dict[str, str] = {}
     needed: dict[str, dict[str, tuple[str, ...]]] = {}
