@@ -99,7 +99,7 @@ def test_renewable_certificates_are_found_in_their_own_directory(settings) -> No
     host = Host(
         name="cp-1",
         address="10.0.0.1",
-        certificates=(Certificate(where=path, subject="c", not_after=1.0),),
+        certificates=(Certificate(where=path, subject="c", not_after=1.0, is_renewable=True),),
     )
     state = ClusterState(cluster="c", taken_at=0.0, hosts=(host,), kubeadm=settings)
     assert certificates.renewable(host, state) == host.certificates

@@ -209,6 +209,18 @@ async def test_certificates_are_renewed_before_a_planned_restart(days: int) -> N
         renewed = changes.index(("renew-certificates", host))
         assert ("start", f"{host}/kube-apiserver") in changes[renewed:]
         assert ("start", f"{host}/kube-scheduler") in changes[renewed:]
+        assert min(cluster.world.hosts[host].certificates.values()) >= start + 365 * day
+
+
+@pytest.mark.parametrize(("kubeadm", "is_bound"), [("1.28.4", False), ("1.29.4", True)])
+@virtual
+async def test_renewal_by_kubeadm_1_29_needs_a_binding(kubeadm: str, is_bound: bool) -> None:
+    cluster = SimCluster(kubeadm=True, kubernetes=kubeadm, workers=1)
+    world, path = cluster.world, "/etc/kubernetes/admin.conf"
+    world.hosts["cp-1"].certificates = {path: world.now + 86_400.0 * 100}
+    result = await run_plan(cluster, build_plan(cluster, Target(renew_certificates=True)))
+    assert result.outcome == "done", result.why
+    assert ("kubeadm:cluster-admins" in world.configured) == is_bound
 
 
 @virtual
@@ -242,7 +254,7 @@ def test_certificate_that_kubeadm_cannot_renew_blocks_the_plan(file: str, left: 
         if "etcd" in left:
             host.pods = tuple(name for name in host.pods if name != "etcd")
         else:
-            host.flags["kube-controller-manager"] = ("--cluster-signing-key-file=",)
+            host.foreign_certificates = tuple(host.certificates)
         with pytest.raises(Refused, match=rf"PAWL-H003 .*{file} on cp-1"):
             build_plan(cluster, FULL_UPGRADE)
 

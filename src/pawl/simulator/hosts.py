@@ -170,17 +170,21 @@ class SimHosts(SimPort):
         world, _ = await self.reach(host)
         return world.installing.get(host, "")
 
-    async def renew_certificates(self, host: str, directory: str, epoch: int) -> str:
+    async def renew_certificates(
+        self, host: str, directory: str, files: Sequence[str], epoch: int
+    ) -> str:
         world, found = await self.guarded(host, epoch)
         world.trigger("before", "renew-certificates", host)
         await self._process.spend(2.0)
-        for path in found.certificates:
-            if path.endswith("/apiserver.crt") and path != f"{directory}/apiserver.crt":
-                raise StepFailed(f"kubeadm certs renew failed: {directory} has no certificates.")
-        found.certificates = dict.fromkeys(found.certificates, world.now + YEAR)
+        found.renewed = dict.fromkeys(files, world.now + YEAR)
         world.changed("renew-certificates", host)
         world.trigger("after", "renew-certificates", host)
-        return world.kubeadm_config
+        return found.current.get("kubelet", "")
+
+    async def install_certificates(self, host: str, epoch: int) -> list[UnannouncedChange]:
+        _, found = await self.guarded(host, epoch)
+        found.certificates, found.renewed = found.certificates | found.renewed, {}
+        return []
 
     async def has_v2_data(
         self, host: str, etcd: EtcdSettings, etcdutl_checksums: Collection[str]

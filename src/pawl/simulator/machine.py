@@ -110,6 +110,10 @@ class SimHost:
     """See `Host.package_sources`."""
     certificates: dict[str, float] = field(default_factory=dict)
     """The expiry of each kubeadm-managed certificate as Unix time, by file."""
+    foreign_certificates: tuple[str, ...] = ()
+    """The files in `certificates` whose issuer has no key on the host."""
+    renewed: dict[str, float] = field(default_factory=dict)
+    """The renewed `certificates` that are not installed yet."""
     missing: dict[str, str] = field(default_factory=dict)
     """The component that cannot start without each missing file."""
     edited: dict[str, tuple[str, float]] = field(default_factory=dict)

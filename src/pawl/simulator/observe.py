@@ -164,7 +164,13 @@ def observe_host(world: World, name: str, clock_offset: float) -> Host:
         api_server_urls=host.api_server_urls,
         package_sources=dict(host.package_sources),
         certificates=tuple(
-            Certificate(where=where, subject=f"CN={where}", not_after=end, component=_user(where))
+            Certificate(
+                where=where,
+                subject=f"CN={where}",
+                not_after=end,
+                component=_user(where),
+                is_renewable=where not in host.foreign_certificates,
+            )
             for where, end in sorted(host.certificates.items())
         ),
         missing=dict(host.missing),

@@ -357,6 +357,8 @@ class Context:
     def report_change(self, change: UnannouncedChange) -> None:
         """Record a change that the plan did not announce, for the run's report and verdict."""
         self.record(ChangeFound(step=self.step.id, change=change, **self.stamp()))
+        if change.foreign_at is not None:
+            self.waiting(f"{change.foreign_sentence()} Stop the tool that writes it.")
 
     async def poll(
         self,

@@ -3,6 +3,7 @@
 A `diff` shows only the values that pawl has chosen, or that `formats.diffs` lists as harmless.
 """
 
+from datetime import UTC, datetime
 from typing import Any, Literal
 
 import msgspec
@@ -34,11 +35,20 @@ class UnannouncedChange(msgspec.Struct, frozen=True, kw_only=True):
         diff: The lines of the diff from the expected to the actual content.
         is_restored: Whether the subject has the expected content again. If not, the run's verdict
             reports a problem.
+        foreign_at: The Unix time at which another process changed this file on a host, or None if
+            the difference is the result of a step. Such a change has no diff, and is a task for
+            the operator instead of a part of the verdict.
     """
 
     subject: str
     diff: tuple[str, ...]
     is_restored: bool = False
+    foreign_at: float | None = None
+
+    def foreign_sentence(self) -> str:
+        host, _, path = self.subject.partition(":")
+        at = datetime.fromtimestamp(self.foreign_at or 0, UTC)
+        return f"{path} on {host} was changed outside pawl at {at:%Y-%m-%d %H:%M:%S} UTC."
 
 
 class ObjectUpdate(msgspec.Struct, frozen=True, kw_only=True):

@@ -70,6 +70,7 @@ DESCRIPTIONS = {
     "hold-group": "preparing group {} for machine replacement",
     "include-in-load-balancers": "including {} in Service load balancers",
     "install-add-on": "installing {}",
+    "install-certificates": "installing the renewed certificates on {}",
     "kubeadm-upgrade": "writing kubeadm's changes for {subject} ({details})",
     "leave-load-balancers": "draining {} from Service load balancers",
     "move-leader": "moving etcd leadership from {}",

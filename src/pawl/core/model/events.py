@@ -510,7 +510,7 @@ def unresolved_outages(events: Sequence[Event]) -> list[str]:
 def unannounced_changes(events: Iterable[Event]) -> list[UnannouncedChange]:
     """Return the latest unannounced change that each step found in each object or file."""
     latest = {(e.step, e.change.subject): e.change for e in of_type(events, ChangeFound)}
-    return list(latest.values())
+    return [change for change in latest.values() if change.foreign_at is None]
 
 
 def recoveries(events: Iterable[Event]) -> list[Recovery]:

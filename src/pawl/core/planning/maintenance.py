@@ -87,9 +87,8 @@ def renew_certificates(
         step_id,
         RenewCertificates(host=name),
         phase=phase,
-        why="Renews the host's certificates. Its components load them when they restart in the "
-        "next steps.",
-        risk="kubeadm signs the certificates with the CAs on the host.",
+        why="Renews the certificates that the host's CAs have issued. The API server's next "
+        "restart installs them, and the host keeps the previous ones.",
     )
     return True
 

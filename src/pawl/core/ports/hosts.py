@@ -133,11 +133,21 @@ class Hosts(Protocol):
         """Delete the staged files of a component version, unless the host is set to run them."""
         ...
 
-    async def renew_certificates(self, host: str, directory: str, epoch: int) -> str:
-        """Renew the host's certificates with its kubeadm, and return that kubeadm's version.
-        `directory` is kubeadm's certificate directory.
+    async def renew_certificates(
+        self, host: str, directory: str, files: Sequence[str], epoch: int
+    ) -> str:
+        """Let the host's kubeadm renew copies of these certificates and kubeconfigs, and return
+        that kubeadm's version. `directory` is kubeadm's certificate directory.
 
         Raises `StepFailed` with kubeadm's last output.
+        """
+        ...
+
+    async def install_certificates(self, host: str, epoch: int) -> list[UnannouncedChange]:
+        """Install the renewed copies, if there are any, each certificate atomically with its key.
+        The host keeps the previous ones.
+
+        Returns the files that another process has changed since the renewal, which stay in place.
         """
         ...
 

@@ -7,6 +7,7 @@ from pawl.core.model.actions.spread import LOST_SPREAD
 from pawl.core.model.commands import suggestion
 from pawl.core.model.events import (
     AnyEvent,
+    ChangeFound,
     EffectDone,
     Milestone,
     NodesLeftOut,
@@ -46,7 +47,7 @@ def follow_ups(
         repairs: The plan and the journal of each repair that the run continues.
         story: The story, if the run is a rollback or was rolled back.
     """
-    tasks = [story.next_step] if story else []
+    tasks = [*_foreign_change_tasks(events), *([story.next_step] if story else [])]
     if story and not plan.is_rollback:  # The rollback has made the upgrade's other tasks obsolete.
         return (*tasks, *_credential_tasks(events))
     tasks += [
@@ -87,6 +88,15 @@ def follow_ups(
         kind = "rollback" if plan.is_rollback else "upgrade"
         tasks.append(f"Remove the waivers that only this {kind} needed: {abbreviate(codes, 5)}.")
     return (*tasks, *_credential_tasks([e for _, journal in runs for e in journal]))
+
+
+def _foreign_change_tasks(events: Sequence[AnyEvent]) -> Iterator[str]:
+    changes = (e.change for e in of_type(events, ChangeFound) if e.change.foreign_at is not None)
+    for change in {change.subject: change for change in changes}.values():
+        yield (
+            f"{change.foreign_sentence()} Stop the tool that writes it, or update its copy of the "
+            "file. Otherwise it can undo the run's changes."
+        )
 
 
 def _credential_tasks(events: Sequence[AnyEvent]) -> Iterator[str]:

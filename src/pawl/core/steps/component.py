@@ -34,7 +34,7 @@ from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.ports.hosts import HostRelease
 from pawl.core.ports.observer import StatePart
 from pawl.core.rules.health import CRASHES, works
-from pawl.core.steps import binaries, staging, startup, startup_failure
+from pawl.core.steps import binaries, certificates, staging, startup, startup_failure
 from pawl.core.steps.control_plane_checks import stop_conditions
 from pawl.core.steps.reachability import unreachable_reason, wait_for_host
 
@@ -380,6 +380,8 @@ async def stop(
         release = approved_release(ctx, host, component, restart) if restart else None
     else:
         release = restart
+    if "kube-apiserver" in (component, *affected) and not has_failed:
+        await certificates.install_renewed(ctx, host)
     redundancy = stop_conditions(ctx, host, {component, *affected}, has_failed=has_failed)
     # A repair can also stop an unstable component, or restart static pods that still serve.
     is_serving = any(works(ctx.state, host, name) for name in (component, *affected))

@@ -24,7 +24,7 @@ shift 5
 [ "$verb" = hook ] || unset http_proxy https_proxy all_proxy HTTP_PROXY HTTPS_PROXY ALL_PROXY # for requests to the cluster's API
 stopped=$epoch_file.stopped drained=$epoch_file.drained
 armed=$epoch_file.watchdog recovered=$epoch_file.recovered backends=$epoch_file.backends
-cordon=$epoch_file.cordon disk=$armed.disk held=$epoch_file.held
+cordon=$epoch_file.cordon disk=$armed.disk held=$epoch_file.held renewed=$epoch_file.certificates/renewed
 # The seconds without a command from pawl after which the watchdog starts components, and re-enables HAProxy servers.
 # The difference lets an API server become ready first. ports/hosts.py has the same values.
 recover_after=90 enable_after=150
@@ -35,6 +35,11 @@ flush() { sync -- "$@" 2>/dev/null || sync; }
 hard_link() { [ "$1" -ef "$2" ] || ln -f -- "$1" "$2"; } # before 0.8, uutils' `ln -f` fails if the link exists
 # Prefer openssl because it is faster; see hashing.py.
 digest() { { openssl dgst -sha256 -r 2>/dev/null || sha256sum; } <"$1" | cut -d' ' -f1; }
+
+is_same() { [ -e "$1" ] && [ -e "$2" ] && [ "$(digest "$1")" = "$(digest "$2")" ]; }
+
+# changed_outside FILE: report that another process has changed or deleted FILE, and when.
+changed_outside() { echo "pawl-foreign $(stat -L -c %Z -- "$1" 2>/dev/null || date +%s) $1"; }
 
 # copy_label OLD NEW: give NEW the SELinux label of OLD, if it has one. A new file inherits the label of its directory,
 # with which a service would start in the wrong domain. `restorecon` would lose a label that was set manually.
@@ -508,6 +513,93 @@ start_pod() { # COMPONENT MANIFEST pod|before
 	fi
 }
 
+# copy_below DIRECTORY FILE [SOURCE]: copy FILE, or SOURCE in its place, to the same path below DIRECTORY.
+copy_below() {
+	mkdir -p -- "$1${2%/*}"
+	cp -p -- "${3:-$2}" "$1$2"
+	copy_label "$2" "$1$2"
+	flush "$1$2" "$1${2%/*}"
+}
+
+embedded() { sed -n "s,.*client-$1-data[\"']* *: *[\"']*\([A-Za-z0-9+/=]*\).*,\1,p" "$2" | sort -u; } # certificate|key KUBECONFIG
+
+# embedded_only PART KUBECONFIG OTHER: print the values that OTHER does not have. Pipes keep keys out of the process list.
+embedded_only() { { embedded "$1" "$2" && embedded "$1" "$3" && embedded "$1" "$3"; } | sort | uniq -u; }
+
+# renew_copy DIRECTORY FILE [KEY]: let kubeadm renew a copy of a certificate or kubeconfig, and add it to $renewed/list.
+# kubeadm has no flag for the location of kubeconfigs, so the copies cover the live files in a private mount namespace.
+renew_copy() {
+	name=$(printf %s "${2#"$1"/}" | sed '/\.conf$/s,.*/,,; s,\.crt$,,; s,/,-,g')
+	# After a rollback to 1.28, kubeadm does not know super-admin.conf.
+	[ "$name" != super-admin.conf ] || kubeadm certs renew --help 2>&1 | grep -qF "$name" || return 0
+	live=$(readlink -f -- "$2") key=${3:+$(readlink -f -- "$3")}
+	old=$renewed/previous$live new=$renewed/next$live
+	for file in "$live" ${key:+"$key"}; do
+		copy_below "$renewed/previous" "$file"
+		copy_below "$renewed/next" "$file" "$renewed/previous$file"
+	done
+	# shellcheck disable=SC2016
+	unshare -m sh -ec 'mount --make-rprivate /; next=$1 name=$2 directory=$3; shift 3
+		for file; do mount --bind "$next$file" "$file"; done
+		exec kubeadm certs renew "$name" --cert-dir="$directory"' \
+		sh "$renewed/next" "$name" "$1" "$live" ${key:+"$key"} >"$log" 2>&1 </dev/null && ! is_same "$old" "$new" ||
+		fail 74 "kubeadm did not renew $2. $(end_of_log)"
+	if [ -n "$key" ]; then # kubeadm omits the intermediate CAs
+		sed '1,/-END CERTIFICATE-/d' "$old" | sed -n '/-BEGIN CERTIFICATE-/,/-END CERTIFICATE-/p' >>"$new"
+	else # kubeadm also replaces the trusted CAs with the first one in ca.crt, so take only the credentials
+		for part in certificate key; do
+			from=$(embedded_only "$part" "$old" "$new") to=$(embedded_only "$part" "$new" "$old")
+			[ "$(echo "$from" | wc -w)$(echo "$to" | wc -w)" = 11 ] || fail 74 "$2 must have its client-$part-data on one line, for one user"
+			echo "s,$from,$to,"
+		done >"$renewed/edits"
+		sed -f "$renewed/edits" "$old" >"$new"
+	fi
+	flush "$new" ${key:+"$renewed/next$key"}
+	printf '%s\t%s\n' "$live" "$key" >>"$renewed/list.new"
+}
+
+# replace_together FILE...: replace the files with those in $renewed/next, all at the same instant. The files first become
+# links through the link `current`, so that a single rename switches a certificate and its key.
+replace_together() {
+	beside=${1%/*}/.${1##*/}.pawl
+	for file; do
+		copy_below "$beside/previous" "$file"
+		copy_below "$beside/next" "$file" "$renewed/next$file"
+	done
+	link_current "$beside" previous
+	for file; do # a container can have the directory at another path
+		ln -sfn -- "$(realpath --relative-to="${file%/*}" -- "$beside")/current$file" "$file.pawl"
+		mv -T -f -- "$file.pawl" "$file"
+		flush "${file%/*}"
+	done
+	link_current "$beside" next
+	remove_links "$@"
+}
+
+# remove_links FILE...: turn the links of `replace_together` into regular files with the same content.
+remove_links() {
+	for file; do
+		rm -f -- "$file.pawl"
+		[ -L "$file" ] && readlink -- "$file" | grep -qF .pawl/current/ || continue
+		cp -p -- "$file" "$file.pawl"
+		install_file "$file" "$file.pawl"
+	done
+	rm -rf -- "${1%/*}/.${1##*/}.pawl"
+}
+
+install_renewed() { # FILE [KEY]
+	remove_links "$@"
+	! is_same "$1" "$renewed/next$1" || return 0
+	for file; do
+		is_same "$file" "$renewed/previous$file" || { changed_outside "$file" && return; }
+	done
+	replace_together "$@"
+}
+
+each_renewed() { # FUNCTION: call it with each certificate and its key, or kubeconfig
+	[ ! -e "$renewed/list" ] || while IFS='	' read -r live key; do "$1" "$live" ${key:+"$key"}; done <"$renewed/list"
+}
+
 # The watchdog is a temporary systemd service that returns this host to service if pawl dies or loses its connection.
 # It runs the verb `watch` while the file $armed exists, and each command from pawl updates that file's mtime.
 
@@ -915,11 +1007,26 @@ kubeadm) # DIRECTORY ARG...: verify and run the kubeadm in DIRECTORY, and print 
 	cat -- "$log"
 	[ -z "$changed" ] || printf '%s\n' "$changed"
 	;;
-renew) # DIRECTORY: renew all kubeadm-managed certificates on this host with the installed kubeadm
+renew) # DIRECTORY FILE...: prepare renewed copies of these certificates and kubeconfigs with the installed kubeadm
 	command -v kubeadm >/dev/null || fail 78 "kubeadm is not installed on the host"
-	log=$epoch_file.kubeadm.log
-	(umask 077 && kubeadm certs renew all --cert-dir="$1" >"$log" 2>&1 </dev/null) ||
-		fail 74 "kubeadm certs renew failed. $(end_of_log)"
+	each_renewed remove_links
+	directory=$1 log=$epoch_file.kubeadm.log
+	shift
+	umask 077
+	rm -rf -- "$renewed"
+	mkdir -p -- "$renewed"
+	ln -s -- "$(mktemp -d "${renewed%/*}/$(date -u +%Y-%m-%dT%H%M%SZ).XXXX")" "$renewed/previous"
+	: >"$renewed/list.new"
+	for each; do
+		case $each in *.crt) renew_copy "$directory" "$each" "${each%.crt}.key" ;; *) renew_copy "$directory" "$each" ;; esac
+	done
+	install_file "$renewed/list" "$renewed/list.new"
+	;;
+install-renewed) # install what `renew` has prepared, except for the files that have changed since. The previous ones remain.
+	changed=$(each_renewed install_renewed) # printing could fail on a lost connection
+	rm -f -- "$renewed/list"
+	rm -rf -- "$renewed"
+	[ -z "$changed" ] || printf '%s\n' "$changed"
 	;;
 script) # SCRIPT ARG...: run one of pawl's own scripts under the lock
 	script=$1

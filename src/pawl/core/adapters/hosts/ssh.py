@@ -70,6 +70,7 @@ _FILE_OUTCOMES = {
     "unsaved": "~ unknown, because pawl could not save the host's files there",
 }
 _CHANGED_FILE = re.compile(rf"^pawl-file ({'|'.join(_FILE_OUTCOMES)}) (/.{{1,500}})$", re.MULTILINE)
+_FOREIGN = re.compile(r"^pawl-foreign (\d{1,11}) (/.{1,500})$", re.MULTILINE)
 _UPTIME = re.compile(r"(\d{1,12}\.\d\d) ")
 _EPOCH = re.compile(r"\d{1,10}\n")
 """Strict patterns for the output of guard.sh, because output from a host is not trusted."""
@@ -78,7 +79,7 @@ _ARMING_VERBS = ("stop", "stop-pod", "record", "socket", "cordon")
 """The subcommands of guard.sh that can start a host's watchdog."""
 POSTPONE_TIMEOUT_SECONDS = 30.0
 """The longest time for which an unresponsive host delays the next renewal on the other hosts."""
-RENEW_SECONDS = 120.0
+RENEW_SECONDS = 300.0
 """The timeout for renewing a host's certificates, which normally takes a few seconds."""
 _KUBEADM_VERSION = "PATH=$PATH:/usr/local/bin:/opt/bin; kubeadm version -o short"
 MAX_TTL_FACTOR = 4.0
@@ -302,9 +303,15 @@ class SshHosts:
         directory = posixpath.join(self._layout.root, component)
         await self.guarded(host, epoch, "script", _REMOVE_STAGED, directory, version)
 
-    async def renew_certificates(self, host: str, directory: str, epoch: int) -> str:
-        await self.guarded(host, epoch, "renew", directory, timeout=RENEW_SECONDS)
+    async def renew_certificates(
+        self, host: str, directory: str, files: Sequence[str], epoch: int
+    ) -> str:
+        await self.guarded(host, epoch, "renew", directory, *files, timeout=RENEW_SECONDS)
         return (await self.query(host, ["/bin/sh", "-c", _KUBEADM_VERSION])).strip()
+
+    async def install_certificates(self, host: str, epoch: int) -> list[UnannouncedChange]:
+        output = await self.guarded(host, epoch, "install-renewed", timeout=RENEW_SECONDS)
+        return foreign_changes(host, output)
 
     async def has_v2_data(
         self, host: str, etcd: EtcdSettings, etcdutl_checksums: Collection[str]
@@ -466,6 +473,14 @@ def changed_files(host: str, output: str) -> list[UnannouncedChange]:
             is_restored=outcome == "restored",
         )
         for outcome, path in _CHANGED_FILE.findall(output)
+    ]
+
+
+def foreign_changes(host: str, output: str) -> list[UnannouncedChange]:
+    """Return the files in which the guard has found another process's change."""
+    return [
+        UnannouncedChange(subject=f"{host}:{single_line(path)}", diff=(), foreign_at=float(at))
+        for at, path in _FOREIGN.findall(output)
     ]
 
 

@@ -7,9 +7,9 @@ from pawl.core.model.names import Name
 
 
 class RenewCertificates(Action, frozen=True, kw_only=True, tag="renew-certificates"):
-    """Renew all certificates of a control plane node with kubeadm.
+    """Let kubeadm renew copies of the certificates that a control plane node's CAs have issued.
 
-    The components load the new certificates when later steps restart them.
+    The next step that stops the node's API server installs them.
     """
 
     SECONDS = 6.0  # Measured: 9 to 15 s on a busy host.

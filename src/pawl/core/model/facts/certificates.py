@@ -1,9 +1,4 @@
-"""The certificates that `kubeadm certs renew` renews on a control plane node.
-
-kubeadm renews the certificates that it has signed, but no CA
-(cmd/kubeadm/app/phases/certs/renewal/manager.go). It silently skips the certificates of an external
-etcd, and those whose CA key is not on the host.
-"""
+"""The certificates that `kubeadm certs renew` can renew on a control plane node."""
 
 import posixpath
 import shlex
@@ -13,42 +8,37 @@ from msgspec.structs import replace
 from pawl.core.model.commands import command
 from pawl.core.model.dates import iso_date
 from pawl.core.model.facts.cluster import Certificate, ClusterState, Host
-from pawl.core.model.facts.flags import value_of
 
 _DIRECTORY = "/etc/kubernetes"
 DEFAULT_DIRECTORY = f"{_DIRECTORY}/pki"
-SIGNED_BY_CLUSTER_CA = frozenset(
-    (
-        *(f"{_DIRECTORY}/pki/{name}.crt" for name in ("apiserver", "apiserver-kubelet-client")),
-        *(f"{_DIRECTORY}/{name}.conf" for name in ("admin", "controller-manager", "scheduler")),
-    )
-)
-"""The files whose certificates are signed by the cluster CA."""
-SIGNED_BY_ETCD_CA = frozenset(
-    (
-        f"{_DIRECTORY}/pki/apiserver-etcd-client.crt",
-        *(f"{_DIRECTORY}/pki/etcd/{name}.crt" for name in ("server", "peer", "healthcheck-client")),
-    )
-)
-FRONT_PROXY = f"{_DIRECTORY}/pki/front-proxy-client.crt"
-SIGNING_KEY_FLAG = "--cluster-signing-key-file"
-"""The controller manager flag that kubeadm leaves empty if the cluster CA's private key is not on
-the host (cmd/kubeadm/app/phases/controlplane/manifests.go)."""
 YEAR = 365 * 86_400.0
 """kubeadm's default certificate validity, in seconds."""
 
 
+def authorities(directory: str) -> dict[str, str]:
+    """Return the CA with which kubeadm signs each of its files, given its certificate directory
+    (cmd/kubeadm/app/phases/certs/renewal/manager.go). kubeadm ignores the previous issuer."""
+    signed = {
+        "ca": ("apiserver", "apiserver-kubelet-client"),
+        "front-proxy-ca": ("front-proxy-client",),
+        "etcd/ca": ("apiserver-etcd-client", "etcd/server", "etcd/peer", "etcd/healthcheck-client"),
+    }
+    files = {f"{directory}/{name}.crt": ca for ca, names in signed.items() for name in names}
+    # kubeadm reads the cluster's settings with admin.conf, so that file is renewed last.
+    for name in ("controller-manager", "scheduler", "super-admin", "admin"):
+        files[f"{_DIRECTORY}/{name}.conf"] = "ca"
+    return {path: f"{directory}/{ca}.crt" for path, ca in files.items()}
+
+
 def renewable(host: Host, state: ClusterState) -> tuple[Certificate, ...]:
-    """Return the host's renewable certificates, excluding the CAs embedded in kubeconfig files."""
-    authorities = {c.subject for c in host.certificates if c.where.endswith("/ca.crt")}
-    files = {FRONT_PROXY}
-    if value_of(host.component("kube-controller-manager").flags, SIGNING_KEY_FLAG) != "":
-        files |= SIGNED_BY_CLUSTER_CA
-    if host.component("etcd").pod:
-        files |= SIGNED_BY_ETCD_CA
-    used = directory(host.name, state)
-    files |= {path.replace(f"{DEFAULT_DIRECTORY}/", f"{used}/") for path in files}
-    return tuple(c for c in host.certificates if c.where in files and c.subject not in authorities)
+    """Return the host's renewable certificates, in the order of their renewal. kubeadm refuses to
+    renew those of an external etcd."""
+    found = {c.where: c for c in host.certificates if c.is_renewable}
+    return tuple(
+        found[path]
+        for path, ca in authorities(directory(host.name, state)).items()
+        if path in found and (host.component("etcd").pod or not ca.endswith("/etcd/ca.crt"))
+    )
 
 
 def directory(name: str, state: ClusterState) -> str:

@@ -213,6 +213,8 @@ class Certificate(Fact, frozen=True, kw_only=True):
         component: The component that uses it; "" if unknown.
         rotated: Whether the kubelet renews it automatically.
         issuer: The name and key identifier of its CA.
+        is_renewable: Whether it is one of kubeadm's files, and has the signature of the CA with
+            which kubeadm would renew it on this host.
     """
 
     where: str
@@ -223,6 +225,7 @@ class Certificate(Fact, frozen=True, kw_only=True):
     expiry: Expiry = "fatal"
     rotated: bool = False
     issuer: str = ""
+    is_renewable: bool = False
 
     def needs_renewal(self, now: float, days: float) -> bool:
         """Return whether the certificate is needed, expires within `days` days, and will not be

@@ -6,6 +6,7 @@ import re
 import warnings
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -33,6 +34,8 @@ class Leaf:
     chain: Sequence[x509.Certificate]
     expiry: Expiry = "fatal"
     rotated: bool = False
+    key: str = ""
+    is_renewable: bool = False
 
 
 @dataclass
@@ -122,10 +125,10 @@ class Inspector:
             self.private_key(key, key_where)
         if not chain:
             return None
-        if _key_differs(chain[0], key):
+        if key_differs(chain[0], key):
             other = "its private key" if key_where == where else f"the private key in {key_where}"
             self.report("invalid", where, f"contains a certificate that does not match {other}")
-        self.leaves.append(Leaf(where, chain, expiry))
+        self.leaves.append(Leaf(where, chain, expiry, key=key_where))
         return self.leaves[-1]
 
     def kubeconfig(self, path: str) -> Kubeconfig:
@@ -178,10 +181,11 @@ def certificate_facts(inspectors: Sequence[Inspector]) -> tuple[Certificate, ...
     found: list[Certificate] = []
     for inspector in inspectors:
         for leaf in inspector.leaves:
-            found += [
-                _fact(inspector.component, leaf.where, certificate, leaf.expiry, leaf.rotated)
-                for certificate in (leaf.chain[0], *issuer_of(leaf.chain[0], leaf.chain[1:]))
-            ]
+            fact = partial(
+                _fact, inspector.component, leaf.where, expiry=leaf.expiry, rotated=leaf.rotated
+            )
+            found.append(replace(fact(leaf.chain[0]), is_renewable=leaf.is_renewable))
+            found += map(fact, issuer_of(leaf.chain[0], leaf.chain[1:]))
         for where, bundle in inspector.bundles:
             issuers = [ca for chain in in_use for each in chain for ca in issuer_of(each, bundle)]
             last = max(bundle, key=lambda ca: ca.not_valid_after_utc)
@@ -239,7 +243,7 @@ def _is_complete(body: bytes) -> bool:
     return header + int.from_bytes(der[2:header]) == len(der)
 
 
-def _key_differs(certificate: x509.Certificate, key: File) -> bool:
+def key_differs(certificate: x509.Certificate, key: File) -> bool:
     """Return whether a private key is known not to match the certificate. The result is False if
     the host has no openssl, because the keys cannot be compared."""
     try:

@@ -10,7 +10,7 @@ from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.credential_cache import CredentialCache
 from pawl.core.adapters.hosts.runtimes.manifest import Manifest, ManifestError
 from pawl.core.adapters.hosts.snapshot import EMPTY, File, HostSnapshot, Request, evaluate
-from pawl.core.adapters.hosts.startup import boot, kubelet, stored, trust
+from pawl.core.adapters.hosts.startup import boot, kubelet, renewable, stored, trust
 from pawl.core.adapters.hosts.startup.credentials import Inspector, certificate_facts, relative_to
 from pawl.core.adapters.hosts.startup.launch import Launch, from_flags, of_pod, of_unit
 from pawl.core.formats.host_config.static_pod import to_host_path
@@ -112,6 +112,7 @@ def inspect(
     if host.component("kube-apiserver").pod:
         inspectors.append(Inspector("kubeadm", files))
         inspectors[-1].kubeconfig(ADMIN_KUBECONFIG)
+        renewable.mark(inspectors, inspectors[-1])
     if needed is not None:
         needed |= {each.component: each.paths for each in inspectors}
     problems = dict.fromkeys(problem for each in inspectors for problem in each.problems)
