@@ -1,4 +1,6 @@
-"""A run repeats a finalized node's steps if another tool restores any of its old manifests."""
+"""If another tool restores old manifests, a run names them and upgrades only their pods again."""
+
+import json
 
 import pytest
 
@@ -20,7 +22,7 @@ CONTROLLERS = ("kube-controller-manager", "kube-scheduler")
 @virtual
 async def test_run_completes_with_every_component_upgraded(restored, during) -> None:
     d = Drill(workers=2)
-    pending = [*restored]
+    pending, files, first_change = [*restored], [], []
     old_flags = {name: dict(d.world.hosts[name].flags) for name in CONTROL_PLANE}
 
     def restore(_: object) -> None:
@@ -33,6 +35,10 @@ async def test_run_completes_with_every_component_upgraded(restored, during) -> 
             host.units[component].state = "down"
             d.world.excused.add(host.name)
             d.world.start(host, component)
+            path = f"/etc/kubernetes/manifests/{component}.yaml"
+            host.edited[path] = (component, d.world.now)
+            files.append(f"{path} on {host.name} was changed outside pawl at ")
+            first_change[:] = [(host.name, len(d.world.changes))]
 
     for node in during:
         d.world.on("after", "cordon", node, restore)
@@ -42,5 +48,16 @@ async def test_run_completes_with_every_component_upgraded(restored, during) -> 
     assert d.serves() == ["1.34"] * 3
     assert {version for c in (API, *CONTROLLERS) for version in d.versions(c)} == {NEW}
     assert violations(d.cluster.state()) == ()
-    await d.pawl("report")
+    ((host, index),) = first_change
+    stops = [c.target.split("/") for c in d.world.changes[index:] if c.verb == "stop"]
+    # A leading controller hands its Lease over before its API server stops.
+    ignored = CONTROLLERS if API in restored else ()
+    stopped = [name for on, name in stops if on == host and name not in ignored]
+    assert sorted(stopped) == sorted(set(restored).difference(ignored))
+    await d.pawl("report -o json")
+    tasks = json.loads(d.out)["follow_ups"]
+    assert sorted(task.partition(" at ")[0] + " at " for task in tasks[: len(files)]) == sorted(
+        files
+    )
+    assert "outside pawl" not in tasks[len(files)]
     assert "repeated step" in d.out

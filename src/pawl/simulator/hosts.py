@@ -11,7 +11,7 @@ from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
 from pawl.core.model.errors import ArtifactError, StepFailed, Temporary
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS, at_release
 from pawl.core.model.facts.certificates import YEAR
-from pawl.core.model.facts.cluster import FileChecksums
+from pawl.core.model.facts.cluster import FileChecksums, Installed
 from pawl.core.model.facts.etcd_settings import EtcdSettings
 from pawl.core.model.facts.images import short_name, version_of
 from pawl.core.model.packages import Capability
@@ -165,6 +165,10 @@ class SimHosts(SimPort):
         world, found = await self.guarded(host, epoch)
         if found.staged.get(component, {}).pop(version, None):
             world.changed("remove-staged", f"{host}/{component} {version}")
+
+    async def change_times(self, host: str, installed: Installed) -> dict[str, float]:
+        edited = (await self.reach(host))[1].edited
+        return {path: at for path, (owner, at) in edited.items() if owner == installed.component}
 
     async def active_package_manager(self, host: str) -> str:
         world, _ = await self.reach(host)

@@ -20,14 +20,16 @@ from pawl.core.decision import dead_workers
 from pawl.core.decision.decide import Start
 from pawl.core.drain.state.shared_state import DrainState
 from pawl.core.engine.application_monitor import ApplicationMonitor
-from pawl.core.engine.context import Context, Interrupted
+from pawl.core.engine.context import HOSTS_ONLY, Context, Interrupted
 from pawl.core.engine.executor import StepExecutor
 from pawl.core.engine.monitors import Monitors
 from pawl.core.engine.run_scope import RunScope
 from pawl.core.model.actions import STAGING_ACTIONS, BackupEtcd, StageBinaries, VerifyUpgrade
-from pawl.core.model.actions.action import Action
+from pawl.core.model.actions.action import Action, ComponentAction
+from pawl.core.model.changes import UnannouncedChange
 from pawl.core.model.errors import (
     ArtifactError,
+    FileChanged,
     PawlError,
     Refused,
     StepFailed,
@@ -38,10 +40,11 @@ from pawl.core.model.errors import (
 from pawl.core.model.events import InternalError, Paused, StepDone, StepStarted
 from pawl.core.model.events import StepFailed as StepFailedEvent
 from pawl.core.model.facts.cluster import ClusterState
+from pawl.core.model.facts.flags import emulated_minor
 from pawl.core.model.plan import Step
 from pawl.core.model.replay import mark_interrupted
 from pawl.core.model.run_state import RunState
-from pawl.core.rules import invariants
+from pawl.core.rules import drift, invariants
 from pawl.core.scheduling import scheduling
 from pawl.core.verify.checks.monitor import with_addresses
 
@@ -159,15 +162,23 @@ class StepRunner:
         scope = anyio.CancelScope()
         if isinstance(step.action, CANCELABLE_ACTIONS):
             self._active.cancelable[step.id] = scope
-        self._group.start_soon(self._perform, step, state, is_first_attempt, scope)
+        reverted = drift.reverted_outside(self._plan, view, step, state)
+        self._group.start_soon(self._perform, step, state, is_first_attempt, reverted, scope)
 
     async def _perform(
-        self, step: Step, state: ClusterState, is_first_attempt: bool, scope: anyio.CancelScope
+        self,
+        step: Step,
+        state: ClusterState,
+        is_first_attempt: bool,
+        reverted: list[ComponentAction],
+        scope: anyio.CancelScope,
     ) -> None:
         try:
             if is_first_attempt and not self._plan.is_repair:  # It stops nothing that serves.
                 self._assert_invariants(step, state)
             with scope:  # A canceled step stays in progress.
+                for change in reverted:
+                    await self.with_retries(step, state, partial(_name_reverted_file, change))
                 note = await self.with_retries(
                     step, state, partial(self._executor.perform, step.action)
                 )
@@ -242,6 +253,8 @@ class StepRunner:
             except (Temporary, Unreachable) as error:
                 if (lost := self._run.fence.lost) is not None:
                     raise lost from error  # Losing the fence is the root cause of the error.
+                if isinstance(error, FileChanged):
+                    ctx.report_change(error.change)
                 if attempt == TRANSIENT_ATTEMPTS - 1:
                     raise
                 delay = error.delay if isinstance(error, Temporary) else UNREACHABLE_DELAY
@@ -283,4 +296,17 @@ class StepRunner:
             drains=self._drains,
             applications=self.applications,
             gates=self._watchers.health_check_blocker,
+        )
+
+
+async def _name_reverted_file(change: ComponentAction, ctx: Context) -> None:
+    """Report the file with which another process has reverted a change, before pawl edits it."""
+    host = change.on(ctx.state)
+    installed = (await ctx.observe(host, parts=HOSTS_ONLY)).installed(host, change.component)
+    if installed.selected_version == change.target and not emulated_minor(installed.flags):
+        return  # The files are intact, but the component does not run from them.
+    if times := await ctx.ports.hosts.change_times(host, installed):
+        path = max(times, key=times.__getitem__)
+        ctx.report_change(
+            UnannouncedChange(subject=f"{host}:{path}", diff=(), foreign_at=times[path])
         )

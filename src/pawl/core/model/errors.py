@@ -22,6 +22,7 @@ import re
 from collections.abc import Sequence
 
 from pawl.core.model.text import escape_controls
+lazy from pawl.core.model.changes import UnannouncedChange
 lazy from pawl.core.model.findings import Finding
 lazy from pawl.core.model.similar_findings import merge_reasons
 
@@ -97,6 +98,15 @@ class Temporary(StepFailed):
 class CheckExpired(Temporary):
     """A command had no effect, and too much time has passed since pawl checked that it was safe.
     The caller should repeat the check and retry."""
+
+
+class FileChanged(Temporary):
+    """A write had no effect, because another process has changed the file since pawl read it. The
+    next attempt edits the new content."""
+
+    def __init__(self, change: UnannouncedChange) -> None:
+        self.change = change
+        super().__init__(change.foreign_sentence(), delay=1.0)
 
 
 class UnexpectedState(StepFailed):

@@ -15,7 +15,7 @@ from typing import Literal, Protocol
 import msgspec
 
 from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
-from pawl.core.model.facts.cluster import FileChecksums
+from pawl.core.model.facts.cluster import FileChecksums, Installed
 from pawl.core.model.facts.etcd_settings import EtcdSettings
 from pawl.core.model.packages import Capability
 from pawl.core.model.plan import Plan, Step
@@ -122,6 +122,11 @@ class Hosts(Protocol):
 
     async def file_identity(self, host: str, path: str) -> str:
         """Return a file's inode and creation time as "inode.seconds", or "" if it is missing."""
+        ...
+
+    async def change_times(self, host: str, installed: Installed) -> dict[str, float]:
+        """Return the Unix time of the last change of each file that selects a component's version
+        or flags, by path. Read-only."""
         ...
 
     async def active_package_manager(self, host: str) -> str:

@@ -7,6 +7,7 @@ longer be safe, so the run halts and a new plan is required.
 
 import re
 from collections.abc import Sequence
+from itertools import takewhile
 
 from pawl.core.model.actions.action import Action, ComponentAction
 from pawl.core.model.actions.api_server import ApiServerAction, FinalizeApiServer
@@ -16,6 +17,7 @@ from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState, Unread
 from pawl.core.model.facts.effective_version import effective_api_server_minor
 from pawl.core.model.plan import Plan, Source, Step
+from pawl.core.model.run_state import RunState
 from pawl.core.model.version import Minor, Version
 
 
@@ -25,7 +27,28 @@ def is_still_applied(action: Action, state: ClusterState) -> bool:
     An unhealthy component is not drift, because the next step waits for it to recover. The result
     is always True for steps that change no version.
     """
-    return not any(_is_reverted(change, state) for change in _changes(action))
+    return not reverted(action, state)
+
+
+def reverted(action: Action, state: ClusterState) -> list[ComponentAction]:
+    """Return the action's changes whose component runs or emulates an earlier version."""
+    return [change for change in _changes(action) if _is_reverted(change, state)]
+
+
+def reverted_outside(
+    plan: Plan, view: RunState, step: Step, state: ClusterState
+) -> list[ComponentAction]:
+    """Return the changes of a completed step that something other than this run has reverted."""
+    history = view.step(step.id)
+    if not (history.done and step.action.MUST_PERSIST):
+        return []
+    rewritten = {  # The repetition of an earlier step installs that step's version.
+        (change.component, change.on(state))
+        for earlier in takewhile(lambda each: each.id != step.id, plan.steps)
+        if view.step(earlier.id).number > history.number
+        for change in _changes(earlier.action)
+    }
+    return [c for c in reverted(step.action, state) if (c.component, c.on(state)) not in rewritten]
 
 
 def _changes(action: Action) -> tuple[ComponentAction, ...]:

@@ -14,6 +14,8 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
+from msgspec.structs import replace
+
 from pawl.core.drain.execution.node_markers import pause_if_repeated
 from pawl.core.engine import gate
 from pawl.core.engine.concurrent import gather
@@ -29,7 +31,7 @@ from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Host
 from pawl.core.model.settings.balancing import BalancerTiming
-from pawl.core.model.version import Minor, Version
+from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.ports.balancer import Balancer
 from pawl.core.rules import health, skew
 from pawl.core.steps import component, controllers
@@ -56,6 +58,10 @@ async def upgrade_api_server(action: UpgradeApiServer, ctx: Context) -> str:
     if ctx.plan.target.two_step and skew.can_emulate(source, minor):
         # An earlier attempt may have removed the flag. A failed rollback must not finalize.
         previous = previous or str(minor)
+    # If this step repeats after the finalization, the server needs only one restart.
+    kubelet = minor_of(ctx.state.installed(action.host, "kubelet").running_version)
+    if not ctx.plan.is_rollback and kubelet and kubelet >= minor:
+        action = replace(action, emulate="")
     await _restart(ctx, action, previous)
     emulates = f", emulates {action.emulate}" if action.emulate else ""
     return f"API server {action.host} runs {action.target}{emulates} and is ready."

@@ -19,6 +19,7 @@ from pawl.core.engine import gate
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.context import Context, Interrupted, WaitTimeout
 from pawl.core.model.actions import UpgradeControlPlaneNode
+from pawl.core.model.actions.action import ComponentAction
 from pawl.core.model.actions.control_plane_node import included_members
 from pawl.core.model.actions.controllers import CONTROLLERS
 from pawl.core.model.binaries import HostComponent
@@ -26,6 +27,7 @@ from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.facts.cluster import ClusterState, Host
 from pawl.core.model.plural import counted
+from pawl.core.rules import drift
 from pawl.core.rules.etcd_data import old_binary_blocker
 from pawl.core.steps import (
     api_server,
@@ -39,7 +41,7 @@ from pawl.core.steps import (
 )
 from pawl.core.steps.control_plane_checks import SERVING, serving_blocker
 from pawl.core.steps.etcd_links import with_link_sampling
-from pawl.core.steps.executors import performs
+from pawl.core.steps.executors import perform, performs
 from pawl.core.steps.node_checks import is_drained
 from pawl.core.steps.reachability import wait_for_host
 
@@ -58,6 +60,11 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
     then stop, install, start and verify its components, and return it to service."""
     host, pods = action.host, action.restarts
     before = await wait_for_host(ctx, host)
+    if _is_in_service(ctx, action):
+        # Another tool has restored a manifest, so only its pod needs a restart.
+        for change in sorted(drift.reverted(action, ctx.state), key=_start_order):
+            await perform(change, ctx)
+        before = await wait_for_host(ctx, host)
     new, old = _pod_configurations(ctx, action, before)
     minor_upgrade = next((m for m in included_members(action) if m.is_minor_upgrade), None)
     kubelet = component.Upgrade(
@@ -137,6 +144,21 @@ async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Conte
         f"the control plane components and the kubelet on {action.node} run {action.target}; "
         f"{moved} moved."
     )
+
+
+def _is_in_service(ctx: Context, action: UpgradeControlPlaneNode) -> bool:
+    """Return whether the node has the new kubelet, runs all its static pods and is not drained."""
+    installed, node = partial(ctx.state.installed, action.host), ctx.state.node(action.node)
+    return (
+        node is not None
+        and not node.cordoned_by
+        and node.kubelet == installed("kubelet").selected_version == action.target
+        and all(installed(name).up for name in ("kubelet", *action.restarts))
+    )
+
+
+def _start_order(change: ComponentAction) -> int:
+    return ("etcd", api_server.COMPONENT, *CONTROLLERS).index(change.component)
 
 
 async def _rejoin_early(

@@ -15,7 +15,7 @@ import pytest
 
 from pawl.core.adapters.hosts import reader
 from pawl.core.adapters.hosts.runtimes.units import DRY_RUN
-from pawl.core.adapters.hosts.ssh import changed_files
+from pawl.core.adapters.hosts.ssh import changed_files, foreign_changes
 from support.helm_charts import write_files
 
 pytestmark = pytest.mark.system
@@ -372,19 +372,26 @@ def test_noexec_mounts_are_reported_for_the_plan(machine: Machine) -> None:
     assert reported() == [root, "/var/lib/dpkg"]
 
 
-def test_stopped_kubelet_is_restarted_from_its_old_package(machine: Machine) -> None:
+@pytest.mark.parametrize("writer", ["pawl", "another tool"])
+def test_stopped_kubelet_is_restarted_from_its_old_package(machine: Machine, writer: str) -> None:
     """The previous process installed the new package and died before starting the kubelet."""
     flags, kept = machine.at / "flags", machine.at / "kept"
     kept.write_text("--old")
     flags.symlink_to(kept.name)
     record = (str(machine.at), "1.36.0", str(flags), "")
     assert machine.guard("1.36.0", "stop", *KUBELET, *record).returncode == 0
-    kept.write_text("--new")
+    sums = [hashlib.sha256(text).hexdigest() for text in (b"--old", b"--new")]
+    write = ("sh", GUARD, f"{machine.at}/var/epoch", "5", "4", "", "write", str(flags), *sums)
+    machine.dpkg(*write, stdin="--new")
+    expected = "--old" if writer == "pawl" else "--rotated"
+    if writer != "pawl":
+        kept.write_text(expected)
     assert machine.install("1.37.0").returncode == 0
     result = machine.guard("1.36.0", "recover", *KUBELET)
     assert (result.returncode, result.stderr) == (0, "")
     assert machine.installed() == "kubectl 1.36.0 install\nkubelet 1.36.0 hold\n"
-    assert (flags.readlink(), kept.read_text()) == (Path(kept.name), "--old")
+    assert (flags.readlink(), kept.read_text()) == (Path(kept.name), expected)
+    assert len(foreign_changes("h1", result.stdout)) == (writer != "pawl")
 
 
 def test_staged_package_that_is_a_symbolic_link_is_rejected(

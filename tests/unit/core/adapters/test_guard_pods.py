@@ -1,11 +1,14 @@
 """How guard.sh removes and restores static pod manifests and switches binaries."""
 
 import hashlib
+import os
 import subprocess
 from importlib import resources
 from pathlib import Path
 
 import pytest
+
+from pawl.core.adapters.hosts.ssh import foreign_changes
 
 GUARD = str(resources.files("pawl.core.adapters.hosts").joinpath("guard.sh"))
 MANIFEST = "kind: Pod\n" + "# a flag\n" * 200
@@ -55,9 +58,25 @@ def test_manifest_changed_after_an_earlier_backup_is_preserved(host: Host) -> No
     """The copy saved by an earlier command is older than the current manifest."""
     assert host.guard("save-manifest", "etcd", str(host.manifest)) == 0
     host.manifest.write_text(MANIFEST + "# by kubeadm join\n")
+    os.utime(host.manifest, (0, 0))
     assert host.stop() == 0
     assert host.start("pod") == 0
     assert host.manifest.read_text() == MANIFEST + "# by kubeadm join\n"
+
+
+@pytest.mark.parametrize("verb", [("save-manifest",), ("stop-pod", "3.6.14"), ("start-pod", "pod")])
+def test_manifest_that_another_tool_recreates_is_named_and_kept(
+    host: Host, verb: tuple[str, ...], capfd: pytest.CaptureFixture[str]
+) -> None:
+    assert host.stop() == 0
+    host.manifest.write_text("from a backup")
+    os.utime(host.manifest, (0, 0))
+    assert host.guard(verb[0], "etcd", str(host.manifest), *verb[1:]) == 75
+    (change,) = foreign_changes("h1", capfd.readouterr().out)
+    assert change.subject == f"h1:{host.manifest}"
+    assert change.foreign_at == int(host.manifest.stat().st_ctime)
+    assert (host.stop(), host.start("pod")) == (0, 0)
+    assert host.manifest.read_text() == "from a backup"
 
 
 def test_manually_restored_manifest_is_left_in_place(host: Host) -> None:

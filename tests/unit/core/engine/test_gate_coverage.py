@@ -26,7 +26,7 @@ PORTS = {
         "reboot renew_certificates",
         "claim postpone_recovery record_plan plan_status uptime component_log file_identity "
         "active_package_manager remove_staged watch_cordon has_v2_data restore_snapshot write_note "
-        "has_program install_certificates",
+        "has_program install_certificates change_times",
     ),
     "runtime": (
         hosts.Runtime,

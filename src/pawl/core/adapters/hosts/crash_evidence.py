@@ -34,6 +34,29 @@ def log_command(layout: LayoutConfig, node: str, component: str, pod_logs: str) 
     return ["/bin/sh", "-c", _LOG, "sh", *source]
 
 
+def times_command(layout: LayoutConfig, component: str, files: Collection[str]) -> list[str]:
+    """Return the command that prints when these files and a unit's binary or link last changed."""
+    link = posixpath.join(layout.root, component, "current")
+    return [
+        "/bin/sh",
+        "-c",
+        _TIMES,
+        "sh",
+        link,
+        *sorted({*files, _binary(layout, component)} - {""}),
+    ]
+
+
+def parse_times(output: str, command: Sequence[str]) -> dict[str, float]:
+    """Return the Unix times in the output of `times_command`, by path."""
+    rows = (line.partition("\t") for line in output.splitlines())
+    return {
+        path: float(seconds)
+        for seconds, _, path in rows
+        if seconds.isdecimal() and len(seconds) < 12 and path in command[4:]
+    }
+
+
 async def read(
     connections: Connections,
     host: Host,
@@ -56,24 +79,14 @@ async def read(
         except PawlError:
             return ""
 
-    async def change_times(component: str, paths: Collection[str]) -> dict[str, float]:
-        link = posixpath.join(layout.root, component, "current")
-        output = await output_of(["/bin/sh", "-c", _TIMES, "sh", link, *sorted(paths)])
-        rows = (line.partition("\t") for line in output.splitlines())
-        return {
-            path: float(seconds)
-            for seconds, _, path in rows
-            if seconds.isdecimal() and len(seconds) < 12 and (path == link or path in paths)
-        }
-
     async def with_evidence(it: Installed) -> Installed:
         if not it.has_crashed:
             return it
         log = await output_of(log_command(layout, node, it.component, pod_logs))
         # The kubelet replaces these certificates by itself.
         files = {*needed.get(it.component, ())} - {c.where for c in host.certificates if c.rotated}
-        binary = _binary(layout, "kubelet" if it.pod else it.component)
-        times = await change_times("kubelet" if it.pod else it.component, {*files, binary} - {""})
+        argv = times_command(layout, "kubelet" if it.pod else it.component, files)
+        times = parse_times(await output_of(argv), argv)
         installed_at = max((at for path, at in times.items() if path not in files), default=0.0)
         if it.pod:
             installed_at = _pod_installed_at(host, it, installed_at, times, layout)

@@ -40,6 +40,7 @@ is_same() { [ -e "$1" ] && [ -e "$2" ] && [ "$(digest "$1")" = "$(digest "$2")" 
 
 # changed_outside FILE: report that another process has changed or deleted FILE, and when.
 changed_outside() { echo "pawl-foreign $(stat -L -c %Z -- "$1" 2>/dev/null || date +%s) $1"; }
+reject_changed() { changed_outside "$1" && fail 75 "$1 was modified by another process"; }
 
 # copy_label OLD NEW: give NEW the SELinux label of OLD, if it has one. A new file inherits the label of its directory,
 # with which a service would start in the wrong domain. `restorecon` would lose a label that was set manually.
@@ -351,11 +352,20 @@ reinstall() {
 # copy is reused unless the manifest has changed since.
 save_manifest() {
 	saved=$stopped/$1/pod.yaml
-	[ ! -e "$saved" ] || [ "$2" -nt "$saved" ] || return 0
+	# A file that was restored from a backup has an old mtime, but a new ctime.
+	[ ! -e "$saved" ] || [ -n "$(find -L "$2" -cnewer "$saved" 2>/dev/null)" ] || return 0
 	(umask 077 && mkdir -p -- "${saved%/*}")
 	cp --preserve=all -- "$2" "$saved.new"
 	flush "$saved.new"
 	mv -f -- "$saved.new" "$saved"
+}
+
+# require_removed COMPONENT MANIFEST: fail once if another process has recreated a manifest that pawl removed. That ends
+# the stop, and the caller's next attempt edits the new file instead of the saved one.
+require_removed() {
+	[ -e "$stopped/$1/before.yaml" ] && [ -e "$2" ] && ! is_same "$2" "$stopped/$1/pod.yaml" || return 0
+	rm -rf -- "${stopped:?}/$1"
+	reject_changed "$2"
 }
 
 # save_flags COMPONENT FILE: save the first version of a file that changes during a temporary stop, for `recover`.
@@ -459,6 +469,7 @@ record_unit() {
 	mkdir -p -- "$stopped/$1"
 	cat >"$stopped/$1/checksums"
 	printf '%s\n' "$epoch" "$boot" "$3" "$4" "$5" "$2" "$6" >"$stopped/$1/record"
+	echo >"$stopped/$1/written" # the SHA-256 of each file that pawl writes from now on, or of a missing one
 	save_flags "$1" "$5"
 	[ "$1" != etcd ] || unit_data "$2" | record_data
 	[ "$1" != etcd ] || add_disk_check "$2"
@@ -491,7 +502,11 @@ recover() { # COMPONENT UNIT
 		fi
 	fi
 	find "$stopped/$1/flags" -type f -printf '/%P\n' 2>/dev/null | while IFS= read -r flags; do
-		[ "$(digest "$stopped/$1/flags$flags")" != "$(digest "$flags")" ] || continue
+		! is_same "$stopped/$1/flags$flags" "$flags" || continue
+		if [ -e "$stopped/$1/written" ] && ! grep -qxF -- "$(digest "$flags")" "$stopped/$1/written"; then
+			(changed_outside "$flags") || true # the start must follow, even on a lost connection
+			continue
+		fi
 		copy_saved "$stopped/$1/flags$flags" "$flags.pawl" # without -p, because systemd detects only a newer mtime
 		install_file "$flags" "$flags.pawl"
 	done
@@ -872,7 +887,7 @@ write) # FILE OLD NEW [COMPONENT UNIT]: replace FILE with stdin if FILE has the 
 	[ ! -L "$1" ] || set -- "$(readlink -f -- "$1")" "$2" "$3" # update the target of a link, and keep the link
 	now=absent
 	[ ! -e "$1" ] || now=$(digest "$1")
-	[ "$now" = "$2" ] || fail 75 "$1 was modified by another process"
+	[ "$now" = "$2" ] || [ "$now" = "$3" ] || reject_changed "$1"
 	mkdir -p -- "$(dirname -- "$1")"
 	rm -f -- "$1.pawl"
 	(umask 077 && cat >"$1.pawl")
@@ -882,6 +897,7 @@ write) # FILE OLD NEW [COMPONENT UNIT]: replace FILE with stdin if FILE has the 
 		fail 75 "the upload of $1 was incomplete"
 	fi
 	[ -z "$unit" ] || save_flags "$component" "$1"
+	for list in "$stopped"/*/written; do [ ! -e "$list" ] || echo "$3" >>"$list" || rm -f -- "$list"; done
 	install_file "$1" "$1.pawl"
 	[ -z "$unit" ] || reload "$unit"
 	;;
@@ -926,10 +942,12 @@ recover) # COMPONENT UNIT: start a stopped unit with its previous version and fl
 	recover "$@"
 	;;
 save-manifest) # COMPONENT MANIFEST: save a copy of the manifest for editing, without affecting the running pod
+	require_removed "$1" "$2"
 	save_manifest "$1" "$2"
 	;;
 stop-pod) # COMPONENT MANIFEST VERSION: remove a static pod's manifest, so that the kubelet stops the pod. The caller
 	# waits for that. Two copies are kept for `start-pod`: the desired manifest, and the previous one for recovery.
+	require_removed "$1" "$2"
 	if [ -e "$2" ]; then
 		save_manifest "$1" "$2"
 		cp --preserve=all -- "$stopped/$1/pod.yaml" "$stopped/$1/before.yaml"
@@ -948,6 +966,7 @@ stop-pod) # COMPONENT MANIFEST VERSION: remove a static pod's manifest, so that 
 	;;
 start-pod) # COMPONENT MANIFEST pod|before: restore the desired (pod) or previous (before) manifest to start the pod.
 	# An existing manifest is left unchanged, and `before` does nothing if the manifest was already restored.
+	[ "$3" = before ] || require_removed "$1" "$2"
 	start_pod "$@"
 	;;
 address) # leave|join NAME SERVICE: make this host release a virtual IP address, or rejoin its failover group.

@@ -27,11 +27,13 @@ from pawl.core.model.changes import UnannouncedChange
 from pawl.core.model.errors import (
     CheckExpired,
     Fenced,
+    FileChanged,
     PawlError,
     StepFailed,
     Temporary,
     Unreachable,
 )
+from pawl.core.model.facts.cluster import Installed
 from pawl.core.model.facts.etcd_settings import EtcdSettings
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.settings.layout import LayoutConfig
@@ -171,6 +173,8 @@ class SshHosts:
             )
         if verb == "recover" and "restored without its packages" in result.err:
             logging.getLogger("pawl.ssh").warning("On %s, %s", host, result.error_line)
+        for change in foreign_changes(host, result.out) if verb == "recover" else ():
+            logging.getLogger("pawl.ssh").warning("%s It was kept.", change.foreign_sentence())
         if result.code == EXIT_LATE:
             self._extended_ttl[host] = min(2 * ttl, MAX_TTL_FACTOR * CHECK_TTL_SECONDS)
         return self._output_or_raise(host, verb, result)
@@ -210,6 +214,8 @@ class SshHosts:
                 epoch=int(result.out) if _EPOCH.fullmatch(result.out) else 0,
                 file=self._layout.epoch_file,
             )
+        if result.code == EXIT_AGAIN and (changes := foreign_changes(host, result.out)):
+            raise FileChanged(changes[0])
         if result.code in (EXIT_AGAIN, EXIT_LATE):
             kind = CheckExpired if result.code == EXIT_LATE else Temporary
             raise kind(f"{host} has not run `{verb}` yet: {reason}.", delay=1.0)
@@ -294,6 +300,12 @@ class SshHosts:
         return single_line((await self.query(host, ["/bin/sh", "-c", script, "sh", path])).strip())[
             :64
         ]
+
+    async def change_times(self, host: str, installed: Installed) -> dict[str, float]:
+        name = installed.component
+        files = {self._layout.manifest_of(name), installed.flags_file}
+        argv = crash_evidence.times_command(self._layout, name, files)
+        return crash_evidence.parse_times(await self.query(host, argv), argv)
 
     async def active_package_manager(self, host: str) -> str:
         output = await self.guarded(host, 0, "package-managers")  # It ignores the epoch.
@@ -456,8 +468,8 @@ class SshHosts:
     async def write_file(
         self, host: str, path: str, before: str | None, after: str, epoch: int
     ) -> None:
-        """Replace a file on a host atomically. Raise the retryable error `Temporary` if its current
-        content differs from the expected content, `before`."""
+        """Replace a file on a host atomically. Raise the retryable error `FileChanged` if its
+        current content differs from the expected content, `before`."""
         old = "absent" if before is None else hashlib.sha256(before.encode()).hexdigest()
         new = hashlib.sha256(after.encode()).hexdigest()
         await self.guarded(host, epoch, "write", path, old, new, stdin=after)

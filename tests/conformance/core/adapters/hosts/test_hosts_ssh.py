@@ -492,7 +492,7 @@ async def test_concurrent_edit_is_not_overwritten(
     flags_file: Path, hosts: SshHosts, runtime: Units, layout: LayoutConfig
 ) -> None:
     await runtime.set_flags("h1", "etcd", ["--name=a"], 1)
-    with pytest.raises(Temporary, match="modified by another process"):
+    with pytest.raises(Temporary, match=rf"{flags_file} on h1 was changed outside pawl at 2"):
         await hosts.write_file("h1", str(flags_file), "FLAGS=--old\n", "FLAGS=--new\n", 1)
     assert flags_file.read_text() == "FLAGS=--name=a\n"
 
