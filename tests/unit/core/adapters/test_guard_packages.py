@@ -411,33 +411,92 @@ SHIPPED = (
 )
 
 
+def ship_files(machine: Machine, postinst: str = "") -> Path:
+    """Install a kubelet package that has the files in `SHIPPED`, and return the host's root."""
+    for version in ("1.36.0", "1.37.0"):
+        write_files(machine.at / f"kubelet-{version}", dict.fromkeys(SHIPPED, version))
+    script = machine.at / "kubelet-1.37.0/DEBIAN/postinst"
+    script.write_text(f'#!/bin/sh\ncd "$DPKG_ROOT"\n{postinst}\n')
+    script.chmod(0o755)
+    for version in ("1.36.0", "1.37.0"):
+        machine.package("kubelet", version)
+    assert machine.install("1.36.0").stdout == ""
+    return machine.at / "root"
+
+
 @pytest.mark.parametrize("edited", SHIPPED)
 @pytest.mark.parametrize("fails", [False, True])
 def test_package_replaces_only_the_files_that_were_not_edited(
     machine: Machine, edited: str, fails: bool
 ) -> None:
-    root, kubeconfig = machine.at / "root", "etc/kubernetes/kubelet.conf"
-    for version in ("1.36.0", "1.37.0"):
-        write_files(machine.at / f"kubelet-{version}", dict.fromkeys(SHIPPED, version))
-    script = machine.at / "kubelet-1.37.0/DEBIAN/postinst"
-    write_files(script.parent, {"postinst": f"#!/bin/sh\nrm {root}/{kubeconfig}\nexit {fails:d}\n"})
-    script.chmod(0o755)
-    for version in ("1.36.0", "1.37.0"):
-        machine.package("kubelet", version)
-    assert machine.install("1.36.0").stdout == ""
-    write_files(root, {edited: "password=hunter2", kubeconfig: "key"})
-    (root / kubeconfig).chmod(0o600)
+    root = ship_files(machine, f"exit {fails:d}")
+    write_files(root, {edited: "password=hunter2"})
+    (root / edited).chmod(0o600)
 
     result = machine.install("1.37.0")
 
     assert result.returncode == (74 if fails else 0)
-    expected = dict.fromkeys(SHIPPED, "1.37.0") | {edited: "password=hunter2", kubeconfig: "key"}
+    expected = dict.fromkeys(SHIPPED, "1.37.0") | {edited: "password=hunter2"}
     assert {name: (root / name).read_text() for name in expected} == expected
-    assert (root / kubeconfig).stat().st_mode & 0o777 == 0o600
+    assert (root / edited).stat().st_mode & 0o777 == 0o600
     reported = {change.subject for change in changed_files("h1", result.stdout)}
-    assert reported == (set() if fails else {f"h1:{root / n}" for n in (edited, kubeconfig)})
+    assert reported == (set() if fails else {f"h1:{root / edited}"})
     assert "hunter2" not in result.stdout + result.stderr
-    assert not (machine.at / "var/epoch.files").exists()
+    assert not (machine.at / "var/epoch.originals").exists()
+
+
+def test_changes_of_the_tool_that_holds_the_lock_are_kept(machine: Machine) -> None:
+    root, names = ship_files(machine), (*SHIPPED, "etc/kubernetes/kubelet.conf")
+    write_files(root, dict.fromkeys(names[1:], "revoked"))
+    rotate = "".join(f"printf current >{root / name}\n" for name in names)
+    dpkg = machine.at / "bin/dpkg"  # The first attempt fails while the other tool works.
+    dpkg.write_text(f"#!/bin/sh\n{rotate}cp {shutil.which('dpkg')} $0.real; mv $0.real $0; exit 2")
+    dpkg.chmod(0o755)
+    assert machine.install("1.37.0").returncode == 0
+    assert {(root / name).read_text() for name in names} == {"current"}
+
+
+@pytest.mark.parametrize("then", ["package", "claim", "start"])
+@pytest.mark.parametrize("killed_in", ["postinst", "dpkg"])
+def test_next_command_restores_the_files_of_a_killed_installation(
+    machine: Machine, killed_in: str, then: str
+) -> None:
+    once = f"[ -e {machine.at}/killed ] || {{ touch {machine.at}/killed; kill -KILL 0; }}"
+    root = ship_files(machine, once if killed_in == "postinst" else "")
+    write_files(root, {SHIPPED[1]: "edited"})
+    (root / SHIPPED[2]).unlink()
+    write_files(machine.at, {"bin/dpkg": f'#!/bin/sh\n{shutil.which("dpkg")} "$@"\n{once}\n'})
+    (machine.at / "bin/dpkg").chmod(0o755)
+    assert machine.install("1.37.0").returncode < 0
+    assert (root / SHIPPED[1]).read_text() == "1.37.0"
+
+    next_ = (
+        machine.install("1.37.0") if then == "package" else machine.guard("1.37.0", then, *KUBELET)
+    )
+
+    assert next_.returncode == 0, next_.stderr
+    assert ((root / SHIPPED[1]).read_text(), (root / SHIPPED[2]).exists()) == ("edited", False)
+    assert not (machine.at / "var/epoch.originals").exists()
+
+
+def test_script_of_a_package_loses_no_edit(machine: Machine) -> None:
+    root = ship_files(machine, f"rm {SHIPPED[0]}; echo migrated >{SHIPPED[1]}")
+    write_files(root, dict.fromkeys(SHIPPED[:2], "edited"))
+    changes = changed_files("h1", machine.install("1.37.0").stdout)
+    assert {c.subject: c.is_restored for c in changes} == {
+        f"h1:{root / SHIPPED[0]}": True,
+        f"h1:{root / SHIPPED[1]}": False,
+    }
+    names = (*SHIPPED[:2], f"{SHIPPED[1]}.pawl-original")
+    assert [(root / name).read_text() for name in names] == ["edited", "migrated\n", "edited"]
+
+
+def test_file_that_only_the_new_package_ships_is_restored(machine: Machine) -> None:
+    write_files(machine.at / "kubelet-1.37.0", {SHIPPED[1]: "new"})
+    machine.package("kubelet", "1.37.0")
+    write_files(machine.at / "root", {SHIPPED[1]: "handmade"})
+    assert machine.install("1.37.0").returncode == 0
+    assert (machine.at / "root" / SHIPPED[1]).read_text() == "handmade"
 
 
 def test_package_does_not_recreate_a_deleted_configuration_file(machine: Machine) -> None:

@@ -24,7 +24,8 @@ shift 5
 [ "$verb" = hook ] || unset http_proxy https_proxy all_proxy HTTP_PROXY HTTPS_PROXY ALL_PROXY # for requests to the cluster's API
 stopped=$epoch_file.stopped drained=$epoch_file.drained
 armed=$epoch_file.watchdog recovered=$epoch_file.recovered backends=$epoch_file.backends
-cordon=$epoch_file.cordon disk=$armed.disk held=$epoch_file.held renewed=$epoch_file.certificates/renewed
+cordon=$epoch_file.cordon disk=$armed.disk held=$epoch_file.held
+originals=$epoch_file.originals renewed=$epoch_file.certificates/renewed
 # The seconds without a command from pawl after which the watchdog starts components, and re-enables HAProxy servers.
 # The difference lets an API server become ready first. ports/hosts.py has the same values.
 recover_after=90 enable_after=150
@@ -184,7 +185,7 @@ end_of_log() { echo "The end of $log: $(tail -n 8 -- "$log" | tr '\n' ' ')"; }
 install_rpms() {
 	command -v rpm >/dev/null || fail 78 "rpm is not installed on the host"
 	# rpm waits for the transaction lock only if it has a terminal, and then without a timeout.
-	run_package_command "$epoch_file.rpm.log" /dev/null rpm -U --oldpackage --replacepkgs "$@" ||
+	run_package_command "$epoch_file.rpm.log" /dev/null saving_originals rpm -U --oldpackage --replacepkgs "$@" ||
 		fail 74 "rpm could not install the packages. $(end_of_log)"
 	lists=$(sed -n 's/^locklist *= *//p' /etc/dnf/plugins/versionlock.conf /etc/yum/pluginconf.d/versionlock.conf 2>/dev/null || true)
 	for list in $lists /etc/dnf/plugins/versionlock.list /etc/dnf/versionlock.toml; do
@@ -225,7 +226,7 @@ install_debs() {
 	export DEBIAN_FRONTEND=noninteractive
 	result=0
 	(
-		run_package_command "$epoch_file.dpkg.log" /dev/null dpkg --force-confdef --force-confold --force-downgrade -i "$@" ||
+		run_package_command "$epoch_file.dpkg.log" /dev/null saving_originals dpkg --force-confdef --force-confold --force-downgrade -i "$@" ||
 			fail 74 "dpkg could not install the packages. $(end_of_log)"
 	) || result=$?
 	lock_seconds=$((seconds / 4))
@@ -233,8 +234,13 @@ install_debs() {
 	return "$result"
 }
 
-# package_digests PACKAGE...: print "DIGEST PATH" for each file of the installed versions of these packages.
-package_digests() {
+# A package replaces the operator's edits of the files that it ships, such as the kubelet's drop-in. $originals holds these
+# edits until they are restored: "digests" lists what the old and new packages ship, "files" has the edited files, and
+# "deleted" lists those that the operator has deleted from /etc. Files that no package ships are never touched.
+
+shipped() { sed -n '/bin\//d; /^[0-9a-f]\{32,\} \//p'; } # select the lines "DIGEST PATH", except for binaries
+
+installed_digests() { # PACKAGE...
 	for package; do
 		case $package in
 		*.rpm) rpm -q --qf '[%{FILEDIGESTS} %{FILENAMES}\n]' -- "${package%.rpm}" ;;
@@ -243,85 +249,65 @@ package_digests() {
 			dpkg-query -W -f '${Conffiles}\n' "${package%.deb}" | sed 's,^ \(/.*\) \([0-9a-f]\{32\}\).*,\2 \1,'
 			;;
 		esac || true
-	done 2>/dev/null | sed -n '/^[0-9a-f]\{32,\} \//p'
+	done 2>/dev/null | shipped
 }
 
-# host_files: print the small files of the packages, and the configuration files that kubeadm or a package's script can replace.
-# Other files in these directories, such as an audit log, can change at any time.
-host_files() (
-	cd -- "${DPKG_ROOT:-/}"
-	{
-		cut -d' ' -f2- "$copies/digests" | grep -v 'bin/' || true
-		printf '/%s\n' etc/kubernetes/*.conf etc/kubernetes/manifests/*.yaml etc/containerd/*.toml var/lib/kubelet/*.yaml \
-			var/lib/kubelet/*.env etc/systemd/system/kubelet.service etc/systemd/system/kubelet.service.d/*.conf \
-			etc/systemd/system/containerd.service etc/systemd/system/containerd.service.d/*.conf
-	} | sed "s,^,${DPKG_ROOT-}," | tr '\n' '\0' | xargs -0 sh -c 'find -L "$@" -prune -type f -size -1000k' sh 2>/dev/null || true
-)
-
-# is_package_file PATH COPY: succeed if the file belongs to a package and the operator has not edited it. A file that a new
-# package adds counts too, unless the operator had deleted it from /etc.
-is_package_file() {
-	name=${1#"${DPKG_ROOT-}"}
-	if [ -e "$2" ]; then
-		grep -qxF -e "$(md5sum <"$2" | cut -d' ' -f1) $name" -e "$(digest "$2") $name" "$copies/digests"
-	elif cut -d' ' -f2- "$copies/digests" | grep '^/etc/' | grep -qxF -- "$name"; then
-		return 1
-	fi
+staged_digests() { # PACKAGE...
+	for package; do
+		case $package in
+		*.rpm) rpm -qp --nosignature --qf '[%{FILEDIGESTS} %{FILENAMES}\n]' "$package" ;;
+		*) # md5sums is optional, and unpacking is slow
+			# shellcheck disable=SC2016
+			{ dpkg-deb -I "$package" md5sums || dpkg-deb --fsys-tarfile "$package" |
+				tar -x --to-command='echo "$(md5sum | cut -c-32)  ${TAR_FILENAME#./}"'; } | sed 's,  , /,'
+			;;
+		esac || true
+	done 2>/dev/null | shipped
 }
 
-# is_kubeadm_file PATH: succeed if kubeadm migrates the file. pawl compares the first two itself (kubelet_files.py).
-is_kubeadm_file() {
-	case $1 in
-	*/kubelet/config.yaml | */kubelet/kubeadm-flags.env | */kubelet/instance-config.yaml | */kubernetes/kubelet.conf) return 0 ;;
-	esac
-	return 1
+list_originals() { # PACKAGE...
+	(umask 077 && mkdir -p -- "$originals/files") || return
+	installed_digests "$@" | tee -- "$originals/digests.new" | cut -d' ' -f2- | grep '^/etc/' | while IFS= read -r path; do
+		[ -e "${DPKG_ROOT-}$path" ] || printf '%s\n' "$path"
+	done >>"$originals/deleted"
+	[ ! -e "$originals/digests" ] || cat -- "$originals/digests" >>"$originals/digests.new" || return
+	staged_digests "$@" >>"$originals/digests.new" && flush "$originals"/* && mv -f -- "$originals/digests.new" "$originals/digests"
 }
 
-copy_of() { printf '%s/%s' "$copies" "$(printf %s "$1" | tr / '|')"; }
-
-save_files() { # [PACKAGE...]
-	mkdir -m 0700 -- "$copies" && package_digests "$@" >"$copies/digests" && host_files >"$copies/list" || return
-	while IFS= read -r file; do cp -pL -- "$file" "$(copy_of "$file")" || return; done <"$copies/list"
+is_from_package() { # PATH
+	grep -qxF -e "$(md5sum <"${DPKG_ROOT-}$1" | cut -d' ' -f1) $1" -e "$(digest "${DPKG_ROOT-}$1") $1" "$originals/digests"
 }
 
-# restore_files IS_EXPECTED: revert each saved file that has changed, unless the function accepts its path. Prints
-# "pawl-file restored|created PATH". A file that kubeadm has created stays, because the new version may need it.
-restore_files() {
-	host_files | sort -u - "$copies/list" | while IFS= read -r file; do
-		copy=$(copy_of "$file")
-		[ ! -e "$copy" ] || [ ! -e "$file" ] || [ "$(sha256sum <"$copy")" != "$(sha256sum <"$file")" ] || continue
-		! "$1" "$file" "$copy" </dev/null || continue
-		if [ -e "$copy" ]; then
-			target=$(readlink -m -- "$file")
-			new=${target%/*}/.${target##*/}.pawl # the kubelet ignores dot files
-			mkdir -p -- "${new%/*}"
-			cp -p -- "$copy" "$new"
-			copy_label "$file" "$new"
-			flush "$new"
-			mv -f -- "$new" "$target"
-			echo "pawl-file restored $file"
-		elif [ "$1" = is_package_file ]; then
-			rm -f -- "$file"
-			echo "pawl-file restored $file"
-		else
-			echo "pawl-file created $file"
-		fi
+# saving_originals COMMAND...: save the edited files, and run the command. Each attempt saves them again, because the process
+# that held the package manager's lock may have changed them. A full disk must not prevent a rollback, so it is only reported.
+saving_originals() {
+	cut -d' ' -f2- "$originals/digests" | sort -u | while IFS= read -r path; do
+		file=${DPKG_ROOT-}$path copy=$originals/files$path
+		[ -f "$file" ] && ! is_from_package "$path" || continue
+		mkdir -p -- "${copy%/*}" && cp -p -- "$file" "$originals/copy" && flush "$originals/copy" &&
+			mv -f -- "$originals/copy" "$copy" && flush "${copy%/*}" || echo "pawl-file unsaved $file" >&8
 	done
+	"$@" 8>&-
 }
 
-# keeping_files IS_EXPECTED PACKAGES COMMAND...: run a command, and then `restore_files` even if it fails. The copies never
-# leave the host. If they cannot be saved, the command runs anyway, because a full disk must not prevent a rollback.
-keeping_files() {
-	copies=$epoch_file.files is_expected=$1 outcome=0 changed="pawl-file unsaved $epoch_file.files"
-	rm -rf -- "$copies"
-	# shellcheck disable=SC2086
-	save_files $2 2>/dev/null || rm -rf -- "$copies"
-	shift 2
-	"$@" & # `||` would disable `set -e` in a function
-	wait $! || outcome=$?
-	[ ! -e "$copies" ] || changed=$(restore_files "$is_expected") # printing could fail on a lost connection
-	rm -rf -- "$copies"
-	[ "$outcome" = 0 ] || exit "$outcome"
+# restore_originals: restore each edited file that has a package's content or is gone, and print "pawl-file OUTCOME PATH".
+# Other content is from a package's script or another tool. It stays, and the original is placed beside it.
+restore_originals() {
+	[ -e "$originals/digests" ] || { rm -rf -- "$originals"; return; }
+	find "$originals/files" -type f -printf '/%P\n' | while IFS= read -r path; do
+		file=${DPKG_ROOT-}$path copy=$originals/files$path outcome=restored
+		! is_same "$copy" "$file" || continue
+		target=$(readlink -m -- "$file")
+		[ ! -e "$file" ] || is_from_package "$path" || target=$file.pawl-original outcome=changed
+		mkdir -p -- "${target%/*}" && cp -p -- "$copy" "$target.pawl" && copy_label "$file" "$target.pawl" &&
+			flush "$target.pawl" && mv -f -- "$target.pawl" "$target" && flush "${target%/*}" || exit 74
+		echo "pawl-file $outcome $file"
+	done || return
+	while IFS= read -r path; do
+		[ -f "${DPKG_ROOT-}$path" ] && is_from_package "$path" || continue
+		rm -f -- "${DPKG_ROOT-}$path" && echo "pawl-file restored ${DPKG_ROOT-}$path" || return
+	done <"$originals/deleted"
+	rm -f -- "$originals/digests" && rm -rf -- "$originals"
 }
 
 # install_packages DIRECTORY PACKAGE...: verify DIRECTORY against the SHA-256 list on stdin, and install its packages.
@@ -330,7 +316,15 @@ install_packages() {
 	cd -- "$1"
 	shift
 	case $1 in *.rpm) install=install_rpms ;; *) install=install_debs ;; esac
-	keeping_files is_package_file "$*" "$install" "$@"
+	# The output is collected, because printing could fail on a lost connection.
+	changed=$(
+		list_originals "$@" 2>/dev/null || echo "pawl-file unsaved $originals"
+		"$install" "$@" 8>&1 >/dev/null & # `||` would disable `set -e` in the function
+		status=0
+		wait $! || status=$?
+		restore_originals || fail 74 "cannot restore the files in $originals/files; check the free disk space"
+		exit "$status"
+	)
 	systemctl daemon-reload
 	[ -z "$changed" ] || printf '%s\n' "$changed"
 }
@@ -778,7 +772,10 @@ stop | stop-pod | start | start-pod | switch | replace | package | save-manifest
 	;;
 esac
 
-case $verb in cordon | stop | stop-pod | kubeadm | hook | reboot) rm -rf -- "$cordon" ;; esac # a drain has ended
+# Finish the work of an installation that was killed, before anything can start with the package's files.
+[ ! -e "$originals" ] || (restore_originals) >/dev/null 2>&1 </dev/null || true
+
+case $verb in cordon | stop | stop-pod | hook | reboot) rm -rf -- "$cordon" ;; esac # a drain has ended
 
 case $verb in
 cordon) # NODE OWNER KUBELET_UNIT: let the watchdog uncordon the node during its drain. An empty OWNER ends that.
@@ -1005,26 +1002,6 @@ address) # leave|join NAME SERVICE: make this host release a virtual IP address,
 	;;
 package) # DIRECTORY PACKAGE...: verify against the SHA-256 list on stdin, and install the packages
 	install_packages "$@"
-	;;
-kubeadm) # DIRECTORY ARG...: verify and run the kubeadm in DIRECTORY, and print its output. stdin has one "NAME BASE64" line
-	# for each file in its working directory, an empty line, and the SHA-256 list. The list is last, so that truncated
-	# input fails verification. The output goes to a file first, so that kubeadm survives a lost connection.
-	input=$(cat) binary=$1/kubeadm log=$epoch_file.kubeadm.log work=$epoch_file.kubeadm
-	reject_link "$1"
-	verify_file "$1" kubeadm "$(printf '%s\n' "$input" | sed -n '/^$/,$ s/  kubeadm$//p')"
-	shift
-	umask 077
-	rm -rf -- "$work"
-	mkdir -- "$work"
-	cd -- "$work"
-	printf '%s\n' "$input" | while read -r name content && [ -n "$name" ]; do
-		printf '%s\n' "$content" | base64 -d >"./${name##*/}"
-	done
-	run_kubeadm() { "$binary" "$@" >"$log" 2>&1 </dev/null || fail 74 "kubeadm $* failed. $(end_of_log)"; }
-	keeping_files is_kubeadm_file '' run_kubeadm "$@"
-	rm -rf -- "$work"
-	cat -- "$log"
-	[ -z "$changed" ] || printf '%s\n' "$changed"
 	;;
 renew) # DIRECTORY FILE...: prepare renewed copies of these certificates and kubeconfigs with the installed kubeadm
 	command -v kubeadm >/dev/null || fail 78 "kubeadm is not installed on the host"

@@ -68,8 +68,8 @@ _PENDING_CHANGE = re.compile(
 )
 _FILE_OUTCOMES = {
     "restored": "~ its content",
-    "created": "+ the whole file",
-    "unsaved": "~ unknown, because pawl could not save the host's files there",
+    "changed": "~ its content; the original is beside it, with the suffix .pawl-original",
+    "unsaved": "~ unknown, because pawl could not save a copy",
 }
 _CHANGED_FILE = re.compile(rf"^pawl-file ({'|'.join(_FILE_OUTCOMES)}) (/.{{1,500}})$", re.MULTILINE)
 _FOREIGN = re.compile(r"^pawl-foreign (\d{1,11}) (/.{1,500})$", re.MULTILINE)
@@ -476,8 +476,8 @@ class SshHosts:
 
 
 def changed_files(host: str, output: str) -> list[UnannouncedChange]:
-    """Return the files that the guard reports after a package installation or kubeadm. Their
-    content stays on the host, because units and kubeconfigs can contain credentials."""
+    """Return the files that the guard reports after a package installation. Their content stays on
+    the host, because units can contain credentials."""
     return [
         UnannouncedChange(
             subject=f"{host}:{single_line(path)}",
