@@ -72,6 +72,13 @@ def test_previous_manifest_is_restored_and_the_next_change_is_rejected(host: Hos
     assert [host.guard("stop", "kubelet", "kubelet.service") for _ in range(2)] == [75, 0]
 
 
+def test_manifest_that_changes_during_its_removal_stays(host: Host) -> None:
+    systemctl = host.at / "bin/systemctl"
+    systemctl.write_text(f"#!/bin/sh\nprintf edited >{host.manifest}\n{SYSTEMCTL}")
+    assert host.guard("stop-pod", "etcd", host.manifest, "3.5.33") == 75
+    assert host.manifest.read_text() == "edited"
+
+
 def test_manifest_is_restored_on_a_full_disk(host: Host) -> None:
     host.stop_pod()
     full = host.at / "bin/cp"

@@ -283,7 +283,7 @@ is_from_package() { # PATH
 saving_originals() {
 	cut -d' ' -f2- "$originals/digests" | sort -u | while IFS= read -r path; do
 		file=${DPKG_ROOT-}$path copy=$originals/files$path
-		[ -f "$file" ] && ! is_from_package "$path" || continue
+		{ [ -f "$file" ] && ! is_from_package "$path"; } || continue
 		mkdir -p -- "${copy%/*}" && cp -p -- "$file" "$originals/copy" && flush "$originals/copy" &&
 			mv -f -- "$originals/copy" "$copy" && flush "${copy%/*}" || echo "pawl-file unsaved $file" >&8
 	done
@@ -304,7 +304,7 @@ restore_originals() {
 		echo "pawl-file $outcome $file"
 	done || return
 	while IFS= read -r path; do
-		[ -f "${DPKG_ROOT-}$path" ] && is_from_package "$path" || continue
+		{ [ -f "${DPKG_ROOT-}$path" ] && is_from_package "$path"; } || continue
 		rm -f -- "${DPKG_ROOT-}$path" && echo "pawl-file restored ${DPKG_ROOT-}$path" || return
 	done <"$originals/deleted"
 	rm -f -- "$originals/digests" && rm -rf -- "$originals"
@@ -551,8 +551,9 @@ renew_copy() {
 	unshare -m sh -ec 'mount --make-rprivate /; next=$1 name=$2 directory=$3; shift 3
 		for file; do mount --bind "$next$file" "$file"; done
 		exec kubeadm certs renew "$name" --cert-dir="$directory"' \
-		sh "$renewed/next" "$name" "$1" "$live" ${key:+"$key"} >"$log" 2>&1 </dev/null && ! is_same "$old" "$new" ||
+		sh "$renewed/next" "$name" "$1" "$live" ${key:+"$key"} >"$log" 2>&1 </dev/null ||
 		fail 74 "kubeadm did not renew $2. $(end_of_log)"
+	! is_same "$old" "$new" || fail 74 "kubeadm did not renew $2. $(end_of_log)"
 	if [ -n "$key" ]; then # kubeadm omits the intermediate CAs
 		sed '1,/-END CERTIFICATE-/d' "$old" | sed -n '/-BEGIN CERTIFICATE-/,/-END CERTIFICATE-/p' >>"$new"
 	else # kubeadm also replaces the trusted CAs with the first one in ca.crt, so take only the credentials
@@ -589,7 +590,7 @@ replace_together() {
 remove_links() {
 	for file; do
 		rm -f -- "$file.pawl"
-		[ -L "$file" ] && readlink -- "$file" | grep -qF .pawl/current/ || continue
+		readlink -- "$file" | grep -qF .pawl/current/ || continue
 		cp -p -- "$file" "$file.pawl"
 		install_file "$file" "$file.pawl"
 	done
@@ -882,9 +883,6 @@ write) # FILE OLD NEW [COMPONENT UNIT]: replace FILE with stdin if FILE has the 
 	# The optional arguments name the unit whose flags are in FILE.
 	component=${4-} unit=${5-}
 	[ ! -L "$1" ] || set -- "$(readlink -f -- "$1")" "$2" "$3" # update the target of a link, and keep the link
-	now=absent
-	[ ! -e "$1" ] || now=$(digest "$1")
-	[ "$now" = "$2" ] || [ "$now" = "$3" ] || reject_changed "$1"
 	mkdir -p -- "$(dirname -- "$1")"
 	rm -f -- "$1.pawl"
 	(umask 077 && cat >"$1.pawl")
@@ -893,6 +891,9 @@ write) # FILE OLD NEW [COMPONENT UNIT]: replace FILE with stdin if FILE has the 
 		rm -f -- "$1.pawl"
 		fail 75 "the upload of $1 was incomplete"
 	fi
+	now=absent
+	[ ! -e "$1" ] || now=$(digest "$1")
+	[ "$now" = "$2" ] || [ "$now" = "$3" ] || { rm -f -- "$1.pawl" && reject_changed "$1"; }
 	[ -z "$unit" ] || save_flags "$component" "$1"
 	for list in "$stopped"/*/written; do [ ! -e "$list" ] || echo "$3" >>"$list" || rm -f -- "$list"; done
 	install_file "$1" "$1.pawl"
@@ -946,6 +947,7 @@ stop-pod) # COMPONENT MANIFEST VERSION: remove a static pod's manifest, so that 
 	# waits for that. Two copies are kept for `start-pod`: the desired manifest, and the previous one for recovery.
 	require_removed "$1" "$2"
 	if [ -e "$2" ]; then
+		expected=$(digest "$2")
 		save_manifest "$1" "$2"
 		cp --preserve=all -- "$stopped/$1/pod.yaml" "$stopped/$1/before.yaml"
 		[ -z "$3" ] || printf '%s\n' "$epoch" "$boot" '' "$3" "$2" '' >"$stopped/$1/record"
@@ -957,6 +959,7 @@ stop-pod) # COMPONENT MANIFEST VERSION: remove a static pod's manifest, so that 
 		done | sed 's,/snap/db$,,; s,/[^/]*\.wal$,,' | record_data
 		flush "$stopped/$1"/*
 		[ -z "$3" ] || arm
+		[ "$(digest "$2")" = "$expected" ] || require_removed "$1" "$2"
 		rm -f -- "$2"
 		flush "$(dirname -- "$2")"
 	fi
