@@ -30,6 +30,7 @@ from pawl.core.model.actions.api_server import ApiServerAction
 from pawl.core.model.errors import StepFailed, Unreachable
 from pawl.core.model.facts import flags
 from pawl.core.model.facts.cluster import BalancerMember, ClusterState, Host
+from pawl.core.model.facts.effective_version import effective_api_server_minor
 from pawl.core.model.settings.balancing import BalancerTiming
 from pawl.core.model.version import Minor, Version, minor_of
 from pawl.core.ports.balancer import Balancer
@@ -58,13 +59,19 @@ async def upgrade_api_server(action: UpgradeApiServer, ctx: Context) -> str:
     if ctx.plan.target.two_step and skew.can_emulate(source, minor):
         # An earlier attempt may have removed the flag. A failed rollback must not finalize.
         previous = previous or str(minor)
-    # If this step repeats after the finalization, the server needs only one restart.
-    kubelet = minor_of(ctx.state.installed(action.host, "kubelet").running_version)
-    if not ctx.plan.is_rollback and kubelet and kubelet >= minor:
+    if not ctx.plan.is_rollback and _was_finalized(action.host, minor, ctx.state):
         action = replace(action, emulate="")
     await _restart(ctx, action, previous)
     emulates = f", emulates {action.emulate}" if action.emulate else ""
     return f"API server {action.host} runs {action.target}{emulates} and is ready."
+
+
+def _was_finalized(host: str, minor: Minor, state: ClusterState) -> bool:
+    """Return whether the host's kubelet and another API server already have a minor version, as
+    after another tool has restored an old manifest. Emulation would only cost a second restart."""
+    served = (effective_api_server_minor(a, state) for a in state.api_servers if a.host != host)
+    kubelet = minor_of(state.installed(host, "kubelet").running_version)
+    return bool(kubelet and kubelet >= minor) and any(each and each >= minor for each in served)
 
 
 @performs(FinalizeApiServer)

@@ -18,6 +18,7 @@ from pawl.core.adapters.artifacts.catalog import Platform
 from pawl.core.adapters.hosts import Connections, HostReader, Inventory, SshHosts, Units
 from pawl.core.adapters.hosts.ssh import GUARD, INSTALL
 from pawl.core.model.errors import Fenced, StepFailed, Temporary, Unreachable
+from pawl.core.model.facts.cluster import Installed
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.layout import BinaryConfig, LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
@@ -495,6 +496,8 @@ async def test_concurrent_edit_is_not_overwritten(
     with pytest.raises(Temporary, match=rf"{flags_file} on h1 was changed outside pawl at 2"):
         await hosts.write_file("h1", str(flags_file), "FLAGS=--old\n", "FLAGS=--new\n", 1)
     assert flags_file.read_text() == "FLAGS=--name=a\n"
+    times = await hosts.change_times("h1", Installed(component="etcd", flags_file=str(flags_file)))
+    assert times[str(flags_file)] == int(flags_file.stat().st_ctime)
 
 
 def digest(text: str) -> str:
