@@ -508,6 +508,7 @@ def test_json_manifests_are_evidence_and_external_symlinks_are_reported(tmp_path
         ("Pod", "a.json:1"), ("Pod", "a.json:2"), ("Pod", "b.json:1"),
     }  # fmt: skip
     assert [u.removeprefix(f"{apps}/").partition(":")[0] for u in unread] == ["out"]
+    (shared / "a.json").write_text(one)
     assert uses((str(apps), str(shared)))[1] == ()
     (apps / "b.json").write_text("{ // words\n" + one[1:])
     assert [u.rpartition("/")[2].partition(":")[0] for u in uses((str(apps),))[1]] == [
