@@ -4,6 +4,8 @@ import json
 
 import pytest
 
+from pawl.core.model.changes import UnannouncedChange
+from pawl.core.model.errors import FileChanged
 from pawl.core.rules.invariants import violations
 from support.sampling import full
 from support.sim.drill import API, CONTROL_PLANE, Drill
@@ -61,3 +63,19 @@ async def test_run_completes_with_every_component_upgraded(restored, during) -> 
     )
     assert "outside pawl" not in tasks[len(files)]
     assert "repeated step" in d.out
+
+
+@virtual
+async def test_write_that_meets_another_change_is_reported_and_repeated() -> None:
+    d = Drill(workers=1)
+    pending = [UnannouncedChange(subject="cp-2:/etc/flags", diff=(), foreign_at=86_400.0)]
+
+    def reject(_: object) -> None:
+        if pending:
+            raise FileChanged(pending.pop())
+
+    d.world.on("before", "stop", f"cp-2/{API}", reject)
+    assert await d.pawl(f"upgrade --to {NEW} --yes") == 0, d.out
+    sentence = "/etc/flags on cp-2 was changed outside pawl at 1970-01-02 00:00:00 UTC."
+    await d.pawl("report -o json")
+    assert json.loads(d.out)["follow_ups"][0].startswith(f"{sentence} Stop the tool")
