@@ -9,6 +9,7 @@ from lab.kubeadm import packages
 from lab.kubeadm.mirror import ROOT
 from lab.machines import image
 from lab.shell import run
+from lab.store import write
 from pawl.core.model.version import Minor
 from pawl.core.ports.artifacts import ArtifactFile
 
@@ -30,6 +31,7 @@ def build(
     minor = str(Minor.parse(version))
     source = mirror / ROOT / packages.repository(minor) / "amd64"
     script = Path(str(resources.files("lab.kubeadm") / "install.sh"))
+    key = (mirror / ROOT / packages.KEY).read_text()  # a rebuilt mirror has another one
 
     def fill(draft: Path) -> None:
         for component in image.COMPONENTS:  # these units would override the packaged ones
@@ -38,6 +40,7 @@ def build(
             (draft / directory).mkdir(parents=True, exist_ok=True)
         for directory in ("etc/apt", "var/lib/apt/lists"):  # use only the lab's mirror
             image.hide(draft / directory)
+        write(draft / packages.KEYRING.lstrip("/"), key, 0o644)
         for program in programs:
             image.link(program.path, draft / "usr/local/bin" / program.name)
         try:
@@ -47,6 +50,6 @@ def build(
             for left in ("mounts", "work"):
                 shutil.rmtree(f"{draft}.{left}", ignore_errors=True)
 
-    inputs = [mirror.name, version, script.read_text(), image.code_key(Path(__file__))]
+    inputs = [mirror.name, key, version, script.read_text(), image.code_key(Path(__file__))]
     inputs += [f"{program.name} {program.sha256}" for program in programs]
     return image.make(cache, inputs, archive, fill)

@@ -84,6 +84,7 @@ def build(cache: Path, fetch: Callable[[str, str], Artifact], lab: LabSpec, arch
                 old = {binary: Path("/usr/bin", binary) for binary in new}  # for rollbacks
                 releases = {host.containerd_version(): old, lab.containerd_target: new}
                 packages.publish_containerd(draft / ROOT, releases)
+        packages.sign(draft / ROOT)
         coredns = {"/coredns": artifacts["coredns", COREDNS].file("coredns").path}
         for tag in tags["coredns/coredns"]:
             registry.publish(draft / IMAGES, f"coredns/coredns:{tag}", coredns)

@@ -55,7 +55,8 @@ def render(seed: Seed, files: Files) -> None:
     host(seed, files)
     files.text(
         "/etc/apt/sources.list.d/kubernetes.list",
-        f"deb [trusted=yes] http://pkgs.k8s.io/{packages.repository(str(seed.minor))}/ /\n",
+        f"deb [signed-by={packages.KEYRING}] "
+        f"http://pkgs.k8s.io/{packages.repository(str(seed.minor))}/ /\n",
     )
     if seed.machine.role == "control-plane":
         authorities(seed, files, "/etc/kubernetes/pki")

@@ -73,6 +73,8 @@ _PACKAGED = {"crictl": "cri-tools"}
 """Package names of the binaries whose package is named differently."""
 CONTAINERD = "containerd/deb"
 """The path of the containerd repository."""
+KEY, KEYRING = "Release.key", "/etc/apt/keyrings/kubernetes-apt-keyring.asc"
+"""The path of the repositories' public key on the mirror, and on the nodes."""
 
 
 def repository(minor: str) -> str:
@@ -112,6 +114,22 @@ def publish_containerd(root: Path, releases: Mapping[str, Mapping[str, Path]]) -
     """Write the containerd repository below `root`. `releases` has the binaries of each version."""
     directory = root / CONTAINERD
     _write_index(directory, (_package(directory, "containerd", *each) for each in releases.items()))
+
+
+def sign(root: Path) -> None:
+    """Sign every repository below `root` with a new key, and write its public part to `KEY`."""
+    with tempfile.TemporaryDirectory() as home:
+        # The early date keeps the signatures valid on a machine whose clock is behind.
+        gpg = ["gpg", "--homedir", home, "--batch", "--faked-system-time", "20240101T000000!"]
+        gpg += ["--pinentry-mode", "loopback", "--passphrase", ""]
+        try:
+            run([*gpg, "--quick-generate-key", "pawl lab", "ed25519", "sign", "never"])
+            write(root / KEY, run([*gpg, "--armor", "--export"]))
+            for release in root.glob("**/deb/Release"):
+                signed = run([*gpg, "--output", "-", "--clearsign", str(release)])
+                write(release.with_name("InRelease"), signed)
+        finally:
+            run(["gpgconf", "--homedir", home, "--kill", "gpg-agent"])
 
 
 def _write_index(directory: Path, entries: Iterable[str]) -> None:

@@ -24,7 +24,8 @@ inside systemctl mask timers.target getty.target e2scrub_reap.service ldconfig.s
     systemd-journal-catalog-update.service
 
 # The mirror boots at the same time.
-inside curl -s -o /dev/null --retry 300 --retry-delay 1 --retry-all-errors http://pkgs.k8s.io/
+inside curl -fs --retry 300 --retry-delay 1 --retry-all-errors http://pkgs.k8s.io/Release.key \
+    -o /etc/apt/keyrings/kubernetes-apt-keyring.asc
 inside apt-get -qq update
 # shellcheck disable=SC2086 # each word is a package
 inside apt-get -qq install $packages

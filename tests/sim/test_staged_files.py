@@ -1,6 +1,7 @@
 """The files that a plan stages on each host, when it does so, and when they are removed."""
 
 from collections.abc import Collection
+from contextlib import nullcontext
 from pathlib import Path
 
 import anyio
@@ -8,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from pawl.core.engine.dependencies import with_dependencies
+from pawl.core.engine.package_trust import with_host_verification
 from pawl.core.model.actions import (
     BackupEtcd,
     Finalization,
@@ -24,7 +26,7 @@ from pawl.core.model.plan import Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.core.model.version import Version
 from pawl.core.planning.planner import plan as make_plan
-from pawl.core.ports.artifacts import Artifact, ArtifactFile
+from pawl.core.ports.artifacts import Artifact, ArtifactFile, ArtifactProgress, SignedIndex
 from pawl.core.steps.cleanup import unneeded_versions
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.hosts import SimRuntime
@@ -168,3 +170,37 @@ def test_rollback_removes_the_reverted_version_but_no_foreign_or_previous_files(
         component="kubelet", selected_version="1.36.0", staged=staged | {"1.30.0": {}}
     )
     assert unneeded_versions(kubelet, {"1.36.0", "1.37.0"}, reverted=True) == ["1.37.0"]
+
+
+@pytest.mark.parametrize(
+    ("trusting", "hosts", "is_verified"),
+    [
+        ("cp-2", ("cp-1", "cp-2", "worker-1"), True),
+        ("worker-1", ("cp-1", "worker-1"), False),
+        ("worker-2", ("worker-1", "worker-2"), True),
+        ("", ("worker-1",), False),
+    ],
+)
+@virtual
+async def test_packages_block_the_plan_unless_a_host_trusts_them(
+    trusting: str, hosts: tuple[str, ...], is_verified: bool
+) -> None:
+    class Verifying(SimRuntime):
+        async def signature_error(self, host: str, *signed: object) -> str | None:
+            return None if host == trusting else "NO_PUBKEY"
+
+    cluster = SimCluster(kubeadm=True, workers=2, workloads=False)
+    session, state = cluster.session(), cluster.state()
+    artifact = Artifact(
+        component="kubelet",
+        version=Version(1, 37, 0),
+        files=(ArtifactFile(name="kubeadm.deb", path=Path(), sha256="a", size=1),),
+        source="",
+        needs_host_key=True,
+        signed_index=SignedIndex(b"InRelease"),
+    )
+    runtime, progress = Verifying(session.process, session.hosts), list[ArtifactProgress]()
+    rows = await with_host_verification([KUBELET], artifact, hosts, state, runtime, progress.append)
+    assert any("NO_PUBKEY" in each.text for each in progress) is not is_verified
+    with nullcontext() if is_verified else pytest.raises(Refused, match="PAWL-H046 kubelet"):
+        make_plan(state, TARGET, cluster.config, binaries=rows)

@@ -18,6 +18,7 @@ from pawl.core.model.packages import Capability
 from pawl.core.model.plan import Plan, Step
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import KUBEADM_COREDNS
+from pawl.core.ports.artifacts import SignedIndex
 from pawl.core.ports.hosts import (
     Delivery,
     HostRelease,
@@ -358,6 +359,12 @@ class SimRuntime(SimPort):
         self, host: str, package_format: str, names: Collection[str]
     ) -> tuple[Capability, ...]:
         return ()  # simulated packages have no dependencies
+
+    async def signature_error(
+        self, host: str, packages: Sequence[Path], index: SignedIndex | None
+    ) -> str | None:
+        await self._hosts.reach(host)
+        return None  # simulated packages have a trusted signature
 
     async def has_image(self, host: str, component: str, version: str) -> bool:
         return (host, component, version) not in self._process.world.lost_images

@@ -22,6 +22,7 @@ from pawl.app.planning.earlier_attempts import earlier_attempts
 from pawl.app.planning.etcd_limits import require_no_etcd_users
 from pawl.app.planning.goal import Goal, resolve_target
 from pawl.app.planning.helm_charts import with_charts
+from pawl.app.planning.late_findings import with_findings
 from pawl.app.planning.object_changes import with_object_changes
 from pawl.app.planning.observe import observe_with_retry
 from pawl.app.planning.passes import Lookups, PlanInputs, compute_plan
@@ -43,6 +44,7 @@ from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Version
 from pawl.core.planning import planner
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
+from pawl.core.preflight.checks.packages import unverified_packages
 from pawl.core.preflight.incident import incident_findings
 from pawl.core.release_data.rows import latest_patches_by_minor
 from pawl.core.rules import health, versions
@@ -181,7 +183,8 @@ async def _plan_repair(
         return None
     _, binaries = await collect_checksums(repair, state, cluster.artifacts, cluster.runtime, report)
     findings = (*repair.findings, *incident_findings(repair, state, cluster.config))
-    return replace(repair, binaries=binaries, findings=findings)
+    repair = replace(repair, binaries=binaries, findings=findings)
+    return with_findings(cluster, repair, state, [*unverified_packages(binaries)])
 
 
 async def _test_restore_gap(

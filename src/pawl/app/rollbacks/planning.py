@@ -38,6 +38,7 @@ from pawl.core.planning.repair import repair_blockers
 from pawl.core.planning.rollback import manual_repair
 from pawl.core.planning.rollback.restore import RestoredVersions
 from pawl.core.ports.artifacts import ProgressCallback, ignore_progress
+from pawl.core.preflight.checks.packages import unverified_packages
 from pawl.core.preflight.incident import incident_findings
 from pawl.core.rules import interrupted, outages
 from pawl.core.rules.diagnosis import diagnose, unexplained_sources
@@ -112,7 +113,9 @@ async def plan_for_target(
     plan = with_inventory_changes(
         with_version_files(plan, cluster.templates), state, cluster.config
     )
+    approved = len(plan.binaries)  # The upgrade's approval covers these packages.
     plan = await with_rollback_checksums(plan, state, cluster.artifacts, cluster.runtime)
+    plan = with_findings(cluster, plan, state, [*unverified_packages(plan.binaries[approved:])])
     plan = await with_object_changes(cluster, plan, state)
     if plan.origin and plan.origin.from_minor:
         plan = await with_readiness(cluster, plan, state, report, is_preview=is_preview)

@@ -7,6 +7,7 @@ import msgspec
 
 from pawl.core.engine.concurrent import gather
 from pawl.core.engine.dependencies import with_dependencies
+from pawl.core.engine.package_trust import with_host_verification
 from pawl.core.model.actions import (
     BackupEtcd,
     NodeAction,
@@ -181,7 +182,8 @@ async def _release_checksums(
             hosts=tuple(sorted(names)) if is_mixed else (),
             architecture=architecture if is_mixed else msgspec.UNSET,
         )
-        rows += await with_dependencies(row, artifact, names, state, runtime)
+        complete = await with_dependencies(row, artifact, names, state, runtime)
+        rows += await with_host_verification(complete, artifact, names, state, runtime, report)
     return rows
 
 

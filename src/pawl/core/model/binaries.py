@@ -32,8 +32,8 @@ class Binaries(msgspec.Struct, frozen=True, kw_only=True):
     """The CPU architecture of these binaries. It is set only if the hosts have different
     architectures or need different dependencies. The plan then installs the files on `hosts`."""
     verified_by: str = ""
-    """A description of how the release's binaries were verified when the plan was created. The text
-    is only displayed."""
+    """A description of how the release's binaries were verified when the plan was created. It is
+    empty for packages without a trusted signature."""
     missing_dependencies: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """The package dependencies that neither the hosts nor the repository provide."""
     withdrawn: bool | msgspec.UnsetType = msgspec.UNSET

@@ -34,6 +34,13 @@ class ArtifactFile(msgspec.Struct, frozen=True, kw_only=True):
     package: PackageInfo | None = None
 
 
+class SignedIndex(msgspec.Struct, frozen=True):
+    """The `InRelease` file of a Debian repository, or its `Release` file with `Release.gpg`."""
+
+    text: bytes
+    signature: bytes = b""
+
+
 class Artifact(msgspec.Struct, frozen=True, kw_only=True):
     """The binaries of a component, or of all components of a bundle such as "kubernetes".
 
@@ -48,6 +55,10 @@ class Artifact(msgspec.Struct, frozen=True, kw_only=True):
     verified_by: str = ""
     """A short description of the checksum or signature that the files were verified against when
     they were cached."""
+    needs_host_key: bool = False
+    """Whether the files include packages whose signature no configured key has verified."""
+    signed_index: SignedIndex | None = None
+    """The index that lists those packages. RPM packages contain their own signatures."""
 
     def file(self, name: str) -> ArtifactFile:
         for candidate in self.files:

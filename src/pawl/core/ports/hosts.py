@@ -19,7 +19,7 @@ from pawl.core.model.facts.cluster import FileChecksums, Installed
 from pawl.core.model.facts.etcd_settings import EtcdSettings
 from pawl.core.model.packages import Capability
 from pawl.core.model.plan import Plan, Step
-from pawl.core.ports.artifacts import Download
+from pawl.core.ports.artifacts import Download, SignedIndex
 
 CHECK_TTL_SECONDS = 1.0
 """The maximum time between checking the other replicas and stopping an etcd member or API server.
@@ -300,6 +300,13 @@ class Runtime(Protocol):
     ) -> tuple[Capability, ...]:
         """Return the versions in which the host's "deb" or "rpm" packages provide these names.
         Read-only."""
+        ...
+
+    async def signature_error(
+        self, host: str, packages: Sequence[Path], index: SignedIndex | None
+    ) -> str | None:
+        """Return why the host's package manager does not trust Debian packages with this `index`,
+        or RPM `packages`. Return None if it does. Only temporary files are written."""
         ...
 
     async def has_image(self, host: str, component: str, version: str) -> bool:

@@ -751,7 +751,7 @@ def test_every_code_has_a_test_case() -> None:
     assert {f"PAWL-{c}" for c, *_ in CASES if c[0] != "G"} == {
         c for c in Code if c.startswith(("PAWL-E", "PAWL-C", "PAWL-H", "PAWL-N", "PAWL-W0"))
     } - {
-        "PAWL-H044",  # tests/sim/test_staged_files.py
+        *("PAWL-H044", "PAWL-H046"),  # tests/sim/test_staged_files.py
         "PAWL-E043",  # test_etcd_clusters.py
         "PAWL-C029",  # only in rollback plans: tests/sim/test_canary.py
         "PAWL-N016",  # tests/sim/test_changing_workers.py

@@ -22,6 +22,7 @@ from pawl.core.adapters.artifacts.download import (
 from pawl.core.adapters.artifacts.local import ChecksumLookup, LocalDirectory
 from pawl.core.adapters.artifacts.packages.packaged import Packaged, WithKubeadm
 from pawl.core.adapters.artifacts.packages.repository import KUBELET, PackageRepository
+from pawl.core.adapters.artifacts.packages.signed_indexes import SignedIndexes
 from pawl.core.adapters.artifacts.resolver import CACHE, Resolver
 from pawl.core.adapters.artifacts.source import Source
 from pawl.core.adapters.files import cache_home
@@ -96,6 +97,7 @@ def artifact_store(
     for component, setting, location in (row for row in repositories if row[2]):
         source = PackageRepository(
             location.replace("{format}", config.package_format),
+            SignedIndexes(root / "signed"),
             setting=f"artifacts.{setting}",
             key=config.packages_key,
             online="download" in config.sources,
@@ -109,5 +111,5 @@ def artifact_store(
             platform=Platform(arch=Platform.here().arch, packages=config.package_format),
             is_outdated=source.is_outdated,
         )
-        artifacts = Packaged(component, packages, artifacts)
+        artifacts = Packaged(component, packages, artifacts, source.with_signature)
     return ArtifactStore(artifacts, resolver, cache, max_bytes, tuple(order))

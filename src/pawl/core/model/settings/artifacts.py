@@ -30,6 +30,6 @@ class ArtifactsConfig(Section, frozen=True, kw_only=True):
     """Package format of the hosts: `deb` (installed with dpkg) or `rpm`."""
     packages_key: LocalFile = ""
     """Path to the public signing keys of the package repositories, used to verify them with gpgv.
-    If unset, pawl relies on HTTPS alone."""
+    If unset, the hosts' apt or rpm verifies the packages with the keys that it trusts."""
     max_cache_gb: Annotated[float, Meta(gt=0)] = 6.0
     """Maximum size of pawl's artifact cache in GB."""

@@ -1,11 +1,30 @@
 """Checks for the Debian and RPM packages that a plan installs or may roll back to."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
+from pawl.core.model.binaries import Binaries
 from pawl.core.model.findings import Code, Finding, finding
+from pawl.core.model.packages import package_files
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.preflight.checks.facts import Exempt, Facts, check
+
+
+def unverified_packages(binaries: Iterable[Binaries]) -> Iterator[Finding]:
+    """Yield a finding for each release whose packages have no trusted signature."""
+    rows = (row for row in binaries if row.released and package_files(row.files))
+    for subject in sorted({f"{r.component} {r.version}" for r in rows if not r.verified_by}):
+        yield finding(
+            Code.PACKAGE_UNVERIFIED,
+            subject,
+            "has packages without a signature that the hosts' package manager trusts, and their "
+            "scripts would run as root.",
+        )
+
+
+@check(Exempt.IN_PLANNER)
+def package_signatures(facts: Facts) -> Iterator[Finding]:
+    return unverified_packages(facts.binaries)
 
 
 @check(Exempt.LATER_ROLLBACK)

@@ -26,6 +26,7 @@ from pawl.core.ports.artifacts import Artifact
 from pawl.core.release_data.checksums import published_checksums
 from support.deb_packages import NAMES, fake_checksums, index, publish_packages
 from support.fake_releases import QuietHandler, closed_port, fake_binary, release_server, serving
+from support.signing import Signer
 
 V = "1.37.0"
 ARCH = Platform.here().arch
@@ -188,37 +189,6 @@ def test_signing_key_does_not_allow_a_redirect_to_public_http(tmp_path: Path) ->
         fetch(tmp_path, packages=address, packages_key=str(tmp_path / "key"))
 
 
-class Signer:
-    """A signing key in its own GnuPG home directory."""
-
-    def __init__(self, home: Path, *options: str, expires: str = "never") -> None:
-        self._options = options
-        home.mkdir(mode=0o700)
-        self._home = home
-        self._gpg("--quick-gen-key", "a test <test@example.org>", "ed25519", "sign", expires)
-        self.binary, self.text = home / "key.gpg", home / "key.asc"
-        self._gpg("--output", str(self.binary), "--export")
-        self._gpg("--output", str(self.text), "--armor", "--export")
-
-    def _gpg(self, *arguments: str) -> None:
-        argv = ["gpg", "--homedir", str(self._home), "--batch", "--yes", "--passphrase", ""]
-        argv += ["--pinentry-mode", "loopback", *self._options, *arguments]
-        subprocess.run(argv, check=True, capture_output=True, timeout=60)
-
-    def signs(self, place: Path, *, detached: bool = False, text_mode: bool = False) -> None:
-        """Write `InRelease`, or the detached signature `Release.gpg`."""
-        release = str(place / "Release")
-        if detached:
-            mode = "--textmode" if text_mode else "--no-textmode"
-            self._gpg(mode, "--armor", "--output", f"{release}.gpg", "--detach-sign", release)
-        else:
-            self._gpg("--output", str(place / "InRelease"), "--clearsign", release)
-
-    def leaves(self) -> None:
-        argv = ["gpgconf", "--homedir", str(self._home), "--kill", "gpg-agent"]
-        subprocess.run(argv, check=False, capture_output=True, timeout=60)
-
-
 @pytest.fixture(scope="module")
 def signers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Signer, Signer]]:
     if not (shutil.which("gpg") and shutil.which("gpgv")):
@@ -247,6 +217,36 @@ def test_repository_signature_is_verified(
         )
         shutil.rmtree(tmp_path / "cache")
         assert_kubelet_artifact(fetch(tmp_path, packages=address), place)
+
+
+@pytest.mark.parametrize("detached", [False, True])
+def test_without_a_key_the_signature_is_kept_for_the_hosts(
+    place: Path, tmp_path: Path, signers: tuple[Signer, Signer], detached: bool
+) -> None:
+    with release_server(place) as address:
+        unsigned = fetch(tmp_path, packages=address)
+        assert (unsigned.needs_host_key, unsigned.signed_index) == (True, None)
+        signers[0].signs(place, detached=detached)
+        index = fetch(tmp_path, packages=address).signed_index  # of packages in the cache
+        assert index is not None
+        assert index.text == (place / ("Release" if detached else "InRelease")).read_bytes()
+        assert bool(index.signature) is detached
+        assert fetch(tmp_path, packages=address, sources=("cache",)).signed_index == index
+        verified = fetch(tmp_path, packages=address, packages_key=str(signers[0].text))
+        assert not verified.needs_host_key
+
+
+def test_signed_index_does_not_cover_a_cached_package_that_it_omits(
+    place: Path, tmp_path: Path, signers: tuple[Signer, Signer]
+) -> None:
+    with release_server(place) as address:
+        cached = fetch(tmp_path, packages=address)
+        for package in place.glob("*/kubectl_*"):
+            package.unlink()
+        index(place)
+        signers[0].signs(place)
+        again = fetch(tmp_path, packages=address)
+    assert (again.files, again.signed_index) == (cached.files, None)
 
 
 def test_modified_signed_index_is_rejected(

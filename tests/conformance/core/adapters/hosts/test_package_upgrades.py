@@ -28,9 +28,11 @@ from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.ports.artifacts import Artifacts
 from pawl.core.ports.hosts import HostRelease, StagedFile
+from pawl.core.preflight.checks.packages import unverified_packages
 from support import hardening
 from support.deb_packages import NAMES, index
 from support.fake_releases import fake_binary, release_server
+from support.signing import Signer
 from support.sshd import sshd
 
 pytestmark = [
@@ -54,6 +56,12 @@ printf '#!/bin/sh\\nexec /usr/bin/rpm --dbpath /opt/rpm "$@"' >/mnt/sshd-bin/rpm
 chmod +x /mnt/sshd-bin/rpm
 """
 """Gives sshd's mount namespace empty package databases and a private /usr/bin."""
+PRIVATE_ETC = """
+mkdir -p /opt/etc/yum.repos.d /opt/etc-work
+for path in $(findmnt -rno TARGET | grep ^/etc/); do cp -a --parents "$path" /opt; done
+mount -t overlay -o lowerdir=/etc,upperdir=/opt/etc,workdir=/opt/etc-work none /etc
+"""
+"""Adds /etc/yum.repos.d in that namespace, and keeps the files that are mounted in /etc."""
 
 
 def build(into: Path, kind: str, name: str, version: str, *depends: str) -> None:
@@ -180,6 +188,36 @@ async def node(server: SshConfig, packages: Path, tmp_path: Path) -> AsyncIterat
         await node.run(deb=f"dpkg -i {files}; apt-mark hold cri-tools", rpm=f"rpm -i {files}")
         yield node
         await node.hosts.connections.aclose()
+
+
+async def test_packages_need_a_signature_that_the_host_trusts(node: Node, tmp_path: Path) -> None:
+    async def unverified() -> list[str]:
+        return [finding.subject for finding in unverified_packages(await node.pin())]
+
+    assert await unverified() == [f"kubelet {NEW}"]
+    signer = Signer(tmp_path / "gpg", kind="rsa2048")
+    try:
+        if node.kind == "deb":
+            signer.signs(node.repository)
+        else:
+            signer.signs_packages(*node.repository.glob("*/*.rpm"))
+            write_index(node.repository, "rpm")
+    finally:
+        signer.leaves()
+    assert await unverified() == [f"kubelet {NEW}"]
+    if node.kind == "rpm":  # dnf would import this key, although rpm does not have it yet.
+        await node.run(deb=PRIVATE_ETC)
+        keys = f"gpgkey=file:///none\n  file://{signer.text}"
+        await node.run(deb=f"echo '[k]\n{keys}' >/etc/yum.repos.d/k.repo")
+        assert await unverified() == []
+        await node.run(deb="! rpm -q gpg-pubkey && rm /etc/yum.repos.d/k.repo")
+        assert await unverified() == [f"kubelet {NEW}"]
+    await node.run(
+        deb=f"install -m 644 {signer.text} /etc/apt/key.asc; "
+        "echo 'deb [signed-by=/etc/apt/key.asc] file:/none /' >/etc/apt/sources.list",
+        rpm=f"rpm --import {signer.text}",
+    )
+    assert await unverified() == []
 
 
 async def test_upgrade_installs_needed_dependencies_and_rolls_back_without_the_old_packages(

@@ -55,6 +55,15 @@ def text_of(message: bytes) -> str:
     return re.sub(r"^- ", "", found[1], flags=re.MULTILINE)
 
 
+def require_plain_text(signed: bytes) -> None:
+    """Raise NotSigned if a signature could be valid without covering all of a text."""
+    if _CONTROL_CHARACTER.search(signed) or max(map(len, signed.split(b"\n"))) > MAX_LINE:
+        raise NotSigned(
+            f"its index contains control characters or a line longer than {MAX_LINE} bytes, "
+            "which a signature may not cover"
+        )
+
+
 def verify(keyring: Path, signed: bytes, signature: bytes | None, scratch: Path) -> bytes:
     """Verify a signed text file and return the bytes that the signature covers.
 
@@ -69,11 +78,7 @@ def verify(keyring: Path, signed: bytes, signature: bytes | None, scratch: Path)
     Raises:
         NotSigned: No key in the keyring signed the whole content.
     """
-    if _CONTROL_CHARACTER.search(signed) or max(map(len, signed.split(b"\n"))) > MAX_LINE:
-        raise NotSigned(
-            f"its index contains control characters or a line longer than {MAX_LINE} bytes, "
-            "which a signature may not cover"
-        )
+    require_plain_text(signed)
     if signature is None:
         text_of(signed)
     gpgv = shutil.which("gpgv")

@@ -3,7 +3,7 @@
 The three come as packages or as standalone binaries. Other components are fetched as usual.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from pawl.core.adapters.artifacts.catalog import RELEASED_WITH, expand, parse_version
@@ -52,10 +52,17 @@ class WithKubeadm:
 
 class Packaged:
     """A provider of release binaries that takes `component` from Debian or RPM packages, and all
-    other components from the provider `others`."""
+    other components from the provider `others`. `with_signature` completes the result."""
 
-    def __init__(self, component: str, packages: Artifacts, others: Artifacts) -> None:
+    def __init__(
+        self,
+        component: str,
+        packages: Artifacts,
+        others: Artifacts,
+        with_signature: Callable[[Artifact], Artifact],
+    ) -> None:
         self._component, self._packages, self._others = component, packages, others
+        self._with_signature = with_signature
 
     async def fetch(
         self,
@@ -76,7 +83,7 @@ class Packaged:
             )
             for part in parts
         ]
-        return _merge(component, version, fetched)
+        return self._with_signature(_merge(component, version, fetched))
 
     async def local_versions(self, component: str) -> tuple[Version, ...]:
         held = [

@@ -2,8 +2,8 @@
 
 The chain of trust runs by SHA-256 from the repository's index (`InRelease` or `Release`; for RPM,
 `repomd.xml`) to the package list and then to each package. The index is verified with
-`artifacts.packages_key`. Without that key, pawl relies on the repository's TLS certificate or on
-its private network. A local directory is trusted because the operator configured it.
+`artifacts.packages_key`. Without that key, a host's package manager verifies the signature when
+a plan is made (`engine/package_trust.py`).
 
 Binaries in the packages are also compared with the upstream checksums that ship with pawl.
 """
@@ -18,7 +18,7 @@ from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import anyio
 import httpx2
@@ -37,6 +37,7 @@ from pawl.core.adapters.artifacts.packages import (
 )
 from pawl.core.adapters.artifacts.packages.aptindex import Package
 from pawl.core.adapters.artifacts.packages.extraction import COMPRESSIONS, BadPackage, decompress
+from pawl.core.adapters.artifacts.packages.signed_indexes import SignedIndexes
 from pawl.core.adapters.artifacts.source import Files, Provided, Request, SourceUnavailable
 from pawl.core.adapters.artifacts.transfer import (
     FileMissing,
@@ -55,6 +56,7 @@ from pawl.core.ports.artifacts import (
     ArtifactProgress,
     Download,
     ProgressCallback,
+    SignedIndex,
     ignore_progress,
 )
 from pawl.core.release_data.checksums import published_checksums
@@ -71,9 +73,18 @@ RECHECK_SECONDS = 300.0
 """Seconds for which cached packages are used without comparing them with the index again."""
 MAX_INDEX = 1 << 28
 """The maximum decompressed size of an index file in bytes. Distributions can exceed 64 MB."""
+MAX_SIGNATURE = 1 << 15
+"""The maximum size of a detached signature in bytes. It becomes an argument of a command."""
 _SUITE = re.compile(r"(.+)/(dists/[^/]+/)([^/]+)")
 """Splits the location of a Debian repository that is not flat into its root, the directory of its
 Release file, and its component (https://wiki.debian.org/DebianRepository/Format)."""
+
+
+class _Index(NamedTuple):
+    """The packages that a repository lists, and the signature that is left for a host to verify."""
+
+    packages: list[Package]
+    signed: SignedIndex | None
 
 
 class _Repository(Protocol):
@@ -97,6 +108,7 @@ class PackageRepository:
 
     Args:
         location: The repository's URL or directory. `{minor}` expands to a version such as "1.37".
+        indexes: Stores the signatures for the hosts to verify, if there is no `key`.
         setting: The setting that contains the location, for error messages.
         key: The path of a file with the repository's public signing keys.
         online: Whether network access is allowed.
@@ -109,6 +121,7 @@ class PackageRepository:
     def __init__(
         self,
         location: str,
+        indexes: SignedIndexes,
         *,
         setting: str = "artifacts.packages",
         key: str = "",
@@ -119,7 +132,7 @@ class PackageRepository:
         self._allows_custom_builds, self._checksums = builds, checksums
         self._location, self._online = location, online
         self._key = Path(key).expanduser() if key else None
-        self._setting = setting
+        self._setting, self._indexes = setting, indexes
         self._checked_until: dict[Request, float] = {}
         self._suite = self._section = ""
         if found := _SUITE.fullmatch(location.rstrip("/")):
@@ -137,6 +150,17 @@ class PackageRepository:
         settings = (self._location.rstrip("/"), self._suite, self._section, key)
         return hashlib.sha256(repr((settings, self._allows_custom_builds)).encode()).hexdigest()
 
+    def with_signature(self, artifact: Artifact) -> Artifact:
+        """Add what a host needs to verify packages from this source, unless the key has done so."""
+        if self._key:
+            return artifact
+        index = self._indexes.load([file.sha256 for file in artifact.files if file.package])
+        return replace(artifact, needs_host_key=True, signed_index=index)
+
+    def _save_index(self, index: _Index, checksums: list[str]) -> None:
+        if index.signed and {*checksums} <= {package.sha256 for package in index.packages}:
+            self._indexes.save(checksums, index.signed)
+
     async def is_outdated(self, request: Request, cached: Artifact) -> bool:
         """Return whether the repository has replaced cached packages, or has gained a dependency.
 
@@ -150,7 +174,9 @@ class PackageRepository:
             return False
         with tempfile.TemporaryDirectory() as scratch, suppress(SourceUnavailable):
             async with self._open(request, Path(scratch), ignore_progress, OPTIONAL) as repo:
-                available = await self._available(repo, request, Path(scratch))
+                index = await self._index(repo, request, Path(scratch))
+            self._save_index(index, [file.sha256 for file in cached.files if file.package])
+            available = list(index.packages)
             for name in PACKAGES[cached.component]:
                 package = self._select_package(name, available, repo, request)
                 if not package.sha256:  # a directory without an index
@@ -184,21 +210,27 @@ class PackageRepository:
         async with download_client(_is_protected) as client:
             yield Transfer(client, location, into, report, retries)
 
-    async def _available(self, repo: _Repository, request: Request, into: Path) -> list[Package]:
-        arch, is_rpm = request.platform.arch, request.platform.packages == "rpm"
-        index = self._rpm_index(repo, into) if is_rpm else self._deb_index(repo, into, arch)
-        return [p for p in await index if p.architecture in (arch, "all", "noarch")]
+    async def _index(self, repo: _Repository, request: Request, into: Path) -> _Index:
+        arch, signed = request.platform.arch, None
+        if request.platform.packages == "rpm":
+            listed = await self._rpm_index(repo, into)
+        else:
+            checksums, signed = await self._release(repo, into)
+            listed = await self._deb_index(repo, checksums, arch)
+        return _Index([p for p in listed if p.architecture in (arch, "all", "noarch")], signed)
 
     async def _fetch_packages(
         self, repo: _Repository, request: Request, into: Path, report: ProgressCallback
     ) -> Provided:
         component = request.components[0].name
-        available = await self._available(repo, request, into)
+        index = await self._index(repo, request, into)
+        available, checksums = list(index.packages), []
         chosen = {n: self._select_package(n, available, repo, request) for n in PACKAGES[component]}
         files, unofficial = Files({}, self._verified_by(repo)), []
         for name, package in chosen.items():
             binary = into / name
             await self._add_package(repo, package, files, binary)
+            checksums.append(package.sha256)
             check_identity(name, binary, request.version)
             if await self._differs_from_upstream(repo, binary, request, report):
                 unofficial.append(name)
@@ -208,6 +240,8 @@ class PackageRepository:
             available.remove(dependency)
             with suppress(FileMissing):  # a partial mirror; the hosts may not need the package
                 await self._add_package(repo, dependency, files, None)
+                checksums.append(dependency.sha256)
+        self._save_index(index, checksums)
         if unofficial:
             files.verified_by += f" (not the upstream build of {', '.join(unofficial)})"
         return {component: files}
@@ -282,9 +316,10 @@ class PackageRepository:
             "that has this version"
         )
 
-    async def _deb_index(self, repo: _Repository, into: Path, arch: str) -> list[Package]:
-        """Return the packages that a Debian repository lists, after verifying its index."""
-        checksums = await self._release_checksums(repo, into)
+    async def _deb_index(
+        self, repo: _Repository, checksums: dict[str, str], arch: str
+    ) -> list[Package]:
+        """Return the packages of a Debian repository whose Release file has these checksums."""
         directory = f"{self._section}/binary-{arch}/" if self._suite else ""
         for name in (f"{directory}Packages.{kind}".rstrip(".") for kind in COMPRESSIONS):
             if checksums and name not in checksums:
@@ -337,45 +372,52 @@ class PackageRepository:
             )
         return list(rpmindex.packages_of(_unzipped(data, f"{repo.base}/{path}")))
 
-    async def _release_checksums(self, repo: _Repository, into: Path) -> dict[str, str]:
-        """Return the SHA-256 digests in the repository's Release file, by file name.
+    async def _release(
+        self, repo: _Repository, into: Path
+    ) -> tuple[dict[str, str], SignedIndex | None]:
+        """Return the SHA-256 digests in the repository's Release file by name, and its signature.
 
-        The signature is verified if a key is configured. The result is empty if the repository has
-        no Release file and no key is configured.
+        The signature is verified if a key is configured. Without one, the file may be missing.
         """
         try:
-            text = await self._release_text(repo, into)
+            text, signed = await self._release_text(repo, into)
         except FileMissing as error:
             if self._key:
                 raise SourceUnavailable(
                     f"{error}: the minor version is not published there, or the repository is not "
                     "signed, but artifacts.packages_key requires a signature"
                 ) from error
-            return {}
+            return {}, None
         except openpgp.NotSigned as error:
             raise ArtifactError(f"cannot verify the repository {repo.base}: {error}.") from error
         # An unsigned local copy may be old on purpose, as on an air-gapped site.
         if self._key or not isinstance(repo, _LocalRepository):
             _check_not_expired(text, repo.base, self._setting)
         if checksums := aptindex.release_checksums(text):
-            return checksums
+            return checksums, signed
         raise SourceUnavailable(f"the Release file of {repo.base} lists no SHA-256 checksums")
 
-    async def _release_text(self, repo: _Repository, into: Path) -> str:
-        """Return the text of a Debian repository's `InRelease` or `Release` file. If a signing key
-        is configured, verify the signature and return only the signed text."""
+    async def _release_text(self, repo: _Repository, into: Path) -> tuple[str, SignedIndex | None]:
+        """Return the text of a Debian repository's `InRelease` or `Release` file, and the signed
+        file unless it is unsigned or the configured key has verified it."""
         signature = None
         try:
             data = await repo.read(f"{self._suite}InRelease", MAX_INDEX)
-            if not self._key:
-                return openpgp.text_of(data)
         except FileMissing:
             data = await repo.read(f"{self._suite}Release", MAX_INDEX)
-            if not self._key:
-                return data.decode(errors="replace")
-            signature = await repo.read(f"{self._suite}Release.gpg", MAX_INDEX)
-        verified = await anyio.to_thread.run_sync(openpgp.verify, self._key, data, signature, into)
-        return verified.decode(errors="replace")
+            try:
+                signature = await repo.read(f"{self._suite}Release.gpg", MAX_SIGNATURE)
+            except FileMissing:
+                if self._key:
+                    raise
+                return data.decode(errors="replace"), None
+        if self._key:
+            text = await anyio.to_thread.run_sync(openpgp.verify, self._key, data, signature, into)
+            return text.decode(errors="replace"), None
+        openpgp.require_plain_text(data)
+        if signature is None:
+            return openpgp.text_of(data), SignedIndex(data)
+        return data.decode(errors="replace"), SignedIndex(data, signature) if signature else None
 
 
 def _is_protected(url: httpx2.URL) -> bool:

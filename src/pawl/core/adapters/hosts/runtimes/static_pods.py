@@ -17,6 +17,7 @@ import posixpath
 import time
 from collections.abc import Collection, Sequence
 from functools import partial
+from pathlib import Path
 
 from pawl.core.adapters.artifacts.catalog import COMPONENTS
 from pawl.core.adapters.hosts import flagcheck, hashing, scripts
@@ -35,6 +36,7 @@ from pawl.core.model.packages import Capability
 from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.text import single_line
+from pawl.core.ports.artifacts import SignedIndex
 from pawl.core.ports.hosts import Delivery, HostRelease, StagedFile
 
 POLL_SECONDS = 0.5
@@ -162,6 +164,11 @@ class StaticPods:
         self, host: str, package_format: str, names: Collection[str]
     ) -> tuple[Capability, ...]:
         return await self._units.capabilities(host, package_format, names)
+
+    async def signature_error(
+        self, host: str, packages: Sequence[Path], index: SignedIndex | None
+    ) -> str | None:
+        return await self._units.signature_error(host, packages, index)
 
     async def has_image(self, host: str, component: str, version: str) -> bool:
         if not self._layout.is_pod(component):

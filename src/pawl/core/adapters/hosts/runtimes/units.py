@@ -13,9 +13,10 @@ import posixpath
 import time
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
+from pathlib import Path
 
 from pawl.core.adapters.artifacts.catalog import RELEASED_WITH
-from pawl.core.adapters.hosts import flagcheck, hashing, scripts, unit_reader
+from pawl.core.adapters.hosts import flagcheck, hashing, package_signatures, scripts, unit_reader
 from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.adapters.hosts.runtimes import containerd
 from pawl.core.adapters.hosts.runtimes.transfers import Transfers
@@ -34,6 +35,7 @@ from pawl.core.model.settings.layout import CONTAINERD, LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.text import single_line
 from pawl.core.model.version import printed_version
+from pawl.core.ports.artifacts import SignedIndex
 from pawl.core.ports.hosts import Delivery, HostRelease, StagedFile
 
 POLL_SECONDS = 0.1
@@ -201,6 +203,13 @@ class Units:
         argv = ["/bin/sh", "-c", LIST_CAPABILITIES, "sh", package_format, *sorted(names)]
         output = await self._hosts.query(host, argv)
         return tuple(c for c in parse_capabilities(output.replace("\n", ",")) if c.name in names)
+
+    async def signature_error(
+        self, host: str, packages: Sequence[Path], index: SignedIndex | None
+    ) -> str | None:
+        return await package_signatures.signature_error(
+            self._hosts.connections, host, packages, index
+        )
 
     def _directory(self, component: str, version: str) -> str:
         """Return the directory on a host that holds a release's binaries. Raises `StepFailed` if it
