@@ -292,15 +292,21 @@ def unmeasured_intervals(
 
 
 def write_gaps(
-    acks: Sequence[float], holes: Sequence[Interval] = (), sent: Sequence[float] = ()
+    acks: Sequence[float],
+    holes: Sequence[Interval] = (),
+    sent: Sequence[float] = (),
+    suspended: Sequence[Interval] = (),
 ) -> tuple[Interval, ...]:
     """Return the longest gaps between acknowledged etcd writes, longest first.
 
     A gap that overlaps a pause of the prober (`holes`) is ignored, because it may not be caused by
     etcd. `sent` has, for each of `acks`, the time since which a write had been waiting. A gap
-    starts no earlier, so that a low write rate is not mistaken for a stall.
+    starts no earlier, so that a low write rate is not mistaken for a stall. A gap is
+    split around the intervals in which the prober had `suspended` its writes, because an outage
+    of etcd can be the reason for that.
     """
     writes = sorted(itertools.zip_longest(acks, sent, fillvalue=-math.inf))
+    pauses = sorted(suspended, key=lambda pause: pause.start)
 
     def candidates() -> Iterator[tuple[float, float]]:
         # A write that is acknowledged after a gap was also waiting during it. When an outage ends,
@@ -308,8 +314,16 @@ def write_gaps(
         since = math.inf
         for (end, waiting), (start, _) in itertools.pairwise(reversed(writes)):
             since = min(since, waiting)
-            if not any(h.start < end and start < h.end for h in holes):
-                yield max(start, since), end
+            if any(h.start < end and start < h.end for h in holes):
+                continue
+            begin = max(start, since)
+            for pause in pauses:
+                if pause.start < end and begin < pause.end:
+                    if begin < pause.start:
+                        yield begin, pause.start
+                    begin = pause.end
+            if begin <= end:
+                yield begin, end
 
     longest = heapq.nlargest(MAX_WRITE_GAPS, candidates(), key=lambda g: (g[1] - g[0], -g[0]))
     return tuple(Interval(*gap) for gap in longest)

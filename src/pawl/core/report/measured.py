@@ -178,12 +178,15 @@ class _WriteTimes:
         else:
             self._failed.append(write.at)
 
-    def gaps(self, holes: Sequence[Interval], end: float) -> tuple[Interval, ...]:
+    def gaps(
+        self, holes: Sequence[Interval], suspended: Sequence[Interval], end: float
+    ) -> tuple[Interval, ...]:
         """Return the longest gaps, including an outage that began before the measurement, and one
         that had not ended at the Unix time `end`."""
         acks, sent = self.acks[:], self.sent[:]
         # A slow first write is no outage, because it also opens the connection. A failed one is.
-        failed = (at for at in self._failed if not any(hole.contains(at) for hole in holes))
+        ignored = (*holes, *suspended)
+        failed = (at for at in self._failed if not any(each.contains(at) for each in ignored))
         first_failure = min(failed, default=end)
         if first_failure < min(acks, default=end):
             acks.append(first_failure)
@@ -191,7 +194,7 @@ class _WriteTimes:
         if max(self._waiting_since, max(acks, default=end)) < end:
             acks.append(end)
             sent.append(self._waiting_since)
-        return write_gaps(acks, holes, sent)
+        return write_gaps(acks, holes, sent, suspended)
 
 
 class _RecordAggregator:
@@ -372,8 +375,8 @@ def _etcd(
         return None
     suspended = _suspensions(aggregator, lambda w: w.paused or w.near_quota)
     paused = _suspensions(aggregator, lambda w: w.paused)
-    ignored = (*holes, *suspended, *aggregator.announced.get("etcd", ()))
-    gaps = aggregator.writes.gaps(ignored, aggregator.end)
+    ignored = (*holes, *aggregator.announced.get("etcd", ()))
+    gaps = aggregator.writes.gaps(ignored, suspended, aggregator.end)
     writers = [p for p in probers if p.last_writes]
     read_backs = [_read_back(p, aggregator.all(OrphanedWrites)) for p in writers]
     lost = sum(

@@ -207,6 +207,22 @@ def test_suspended_writes_are_no_stall_and_are_inconclusive_only_near_the_quota(
     assert reported["etcd writes failed by their deadline"] is ok
 
 
+@pytest.mark.parametrize(
+    ("waiting_since", "acked", "gaps"),
+    [
+        (10.0, 100.1, [(10.0, 20.0), (100.0, 100.1)]),
+        (19.5, 130.0, [(100.0, 130.0), (19.5, 20.0)]),
+        (101.0, 130.0, [(101.0, 130.0)]),
+        (10.0, 25.0, [(10.0, 20.0)]),
+    ],
+)
+def test_write_gap_counts_before_and_after_suspended_writes(
+    waiting_since: float, acked: float, gaps: list[tuple[float, float]]
+) -> None:
+    found = ev.write_gaps([9.0, acked], (), [9.0, waiting_since], [ev.Interval(20.0, 100.0)])
+    assert [(gap.start, gap.end) for gap in found] == gaps
+
+
 @pytest.mark.parametrize(("rounds", "ok"), [(1, False), (2, True)])
 def test_each_round_of_etcd_restarts_allows_one_leader_change(rounds: int, ok: bool) -> None:
     terms = [
