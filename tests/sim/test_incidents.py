@@ -101,6 +101,23 @@ async def test_failed_rollback_counts_as_reduced_redundancy_until_the_step_compl
 
 
 @virtual
+async def test_api_server_that_fails_by_itself_counts_as_reduced_redundancy() -> None:
+    cluster = simulated(workers=1, workloads=False)
+    host = cluster.world.hosts["cp-2"]
+    cluster.world.excused.add(host.name)
+    cluster.world.on(
+        "after", "switch", "etcd-2/etcd to 3.6.14", lambda w: w.crash_loop(host, "kube-apiserver")
+    )
+    plan = build_plan(cluster, ETCD)
+    await run_plan(cluster, plan)
+    redundancy = report_of(cluster, plan).redundancy
+    assert redundancy
+    (outage,) = (o for o in redundancy.outages if o.component == "kube-apiserver")
+    assert outage.host == "cp-2"
+    assert outage.seconds > 30
+
+
+@virtual
 async def test_host_that_loses_power_is_reported_with_its_downtime() -> None:
     cluster = simulated()
     cluster.world.on("after", "switch", "etcd-2/etcd to 3.6.14", lambda w: w.reboot("etcd-2", 30.0))

@@ -276,6 +276,13 @@ class HostStatus(Detail, frozen=True, kw_only=True, tag="host-status"):
     rebooted: bool = False
 
 
+class ApiServerStatus(Detail, frozen=True, kw_only=True, tag="api-server-status"):
+    """An API server that pawl had not stopped went down, or serves again."""
+
+    host: str
+    is_down: bool
+
+
 class Rollback(Detail, frozen=True, kw_only=True, tag="automatic-rollback"):
     """A step rolled a component back automatically.
 
@@ -467,6 +474,7 @@ AnyEvent = (
     | PlanPreviewed
     | StopObserved
     | HostStatus
+    | ApiServerStatus
     | Rollback
     | RollbackAdvice
     | BackupRecord

@@ -68,7 +68,8 @@ def redundancy(
     """Return the outages of etcd members and API servers, planned and unplanned.
 
     The prober measures etcd exactly. Everything else comes from the journal and is an upper bound,
-    because an outage counts until pawl has verified the component.
+    because an outage counts until pawl has verified the component. An API server that fails by
+    itself counts from the first poll that finds it down.
 
     Args:
         plan: The plan of the run.
@@ -85,6 +86,12 @@ def redundancy(
         for component in (ETCD, API_SERVER)
         if i.subject in hosts.get(component, ())
     ]
+    explained = [o for o in outages if o.component == API_SERVER]
+    outages += [
+        failure
+        for failure in _api_server_failures(events, end)
+        if not any(o.host == failure.host and o.at <= failure.at <= o.until for o in explained)
+    ]
     if measured and measured.etcd and measured.etcd.max_members_down is not None:
         if not measured.gaps:
             outages = [o for o in outages if o.component != ETCD]
@@ -95,6 +102,31 @@ def redundancy(
     return Redundancy(
         seconds=_union_seconds(outages), outages=tuple(sorted(outages, key=lambda o: o.at))
     )
+
+
+def _api_server_failures(events: Sequence[AnyEvent], end: float) -> Iterator[Outage]:
+    """Yield the periods in which the run's polls found an API server down."""
+    down: dict[str, float] = {}
+    retired: set[str] = set()
+
+    def outage(host: str, until: float) -> Outage:
+        at = down.pop(host)
+        return Outage(component=API_SERVER, host=host, at=at, seconds=until - at)
+
+    for event in events:
+        ended: list[str] = []
+        if isinstance(event, journal.ApiServerStatus):
+            if not event.is_down:
+                ended = [event.host]
+            elif event.host not in retired:
+                down.setdefault(event.host, event.at)
+        elif isinstance(event, journal.EffectIntended) and event.effect == "retire-machine":
+            ended = event.target.split()[:1]
+            retired.update(ended)
+        elif isinstance(event, journal.RunStarted):
+            ended = list(down)  # The new process records those that are still down.
+        yield from (outage(host, event.at) for host in ended if host in down)
+    yield from (outage(host, end) for host in list(down))
 
 
 def with_member_hosts(measured: ProbeResults | None, ids: Mapping[str, str]) -> ProbeResults | None:
