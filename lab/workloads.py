@@ -130,7 +130,11 @@ def _stateful_redis() -> Object:
             "replicas": 1,
             "selector": {"matchLabels": {"app": "redis"}},
             "template": {
-                "metadata": {"labels": {"app": "redis"}},
+                "metadata": {
+                    "labels": {"app": "redis"},
+                    # Its data is only a counter.
+                    "annotations": {"cluster-autoscaler.kubernetes.io/safe-to-evict": "true"},
+                },
                 "spec": {
                     "automountServiceAccountToken": False,
                     "dnsPolicy": "Default",

@@ -28,4 +28,4 @@ def test_the_labs_workloads_are_classified_and_their_edge_is_found(small_lab: La
     moved = [m["pod"] for m in inventory["moves"]]
     assert len(moved) == len(set(moved)) == sum(w["moving"] for w in found.values())
     codes = {o["code"] for o in inventory["obstacles"]}
-    assert "PAWL-W106" in codes, "redis keeps its data in an emptyDir"
+    assert "PAWL-W106" not in codes, "redis is annotated as safe to evict"

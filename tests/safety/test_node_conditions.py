@@ -205,7 +205,7 @@ async def test_local_volume_without_an_affinity_is_on_the_node_of_its_pod(
 ) -> None:
     claim = facts.Claim(namespace="n", name="data", volume="v")
     volumes = facts.Workloads(volumes=(facts.Volume(name="v", local=True),), claims=(claim,))
-    pod = SimpleNamespace(namespace="n", node=user, claims=("data",), owner="n/StatefulSet/a")
+    pod = facts.Pod(namespace="n", name="a", node=user, claims=("data",), owner="n/StatefulSet/a")
     async with step_context() as ctx:
         with_storage(ctx, volumes, pods=SimpleNamespace(pods=(pod,), gaps=gaps))
         if is_waived:

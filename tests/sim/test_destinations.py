@@ -229,8 +229,7 @@ async def test_storage_nodes_are_drained_one_at_a_time_after_each_rebuild() -> N
     cluster = with_database(workers=4, at_once=3)
     storage = cluster.world.pods.storage = replicas(1, 2, 3, 4)
     storage.append(replace(DEGRADED, name="volume storage/always-degraded"))
-    plan = plan_for(cluster, "switch")
-    assert "PAWL-W127" in {f.code for f in plan.findings}
+    plan = plan_for(cluster, "switch", "PAWL-W127")
 
     def degrade(world: World) -> None:
         storage.append(DEGRADED)
@@ -291,7 +290,7 @@ async def test_control_plane_node_waits_for_storage() -> None:
         kubeadm=True, etcd_version="3.6.14", policy=with_database().config.policy
     )
     plan = build_plan(cluster, Target(kubernetes="1.37.0"))
-    cluster.world.pods.storage = [DEGRADED]
+    cluster.world.later(30, lambda: cluster.world.pods.storage.append(DEGRADED))
     assert "pawl does not drain cp-" in await pause_reason(cluster, plan)
     assert not times(cluster, "cordon")
 

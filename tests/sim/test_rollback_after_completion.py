@@ -219,13 +219,14 @@ async def test_rollback_lists_current_drain_blockers_and_drops_old_waivers() -> 
 async def test_every_rollback_that_drains_nodes_announces_its_downtime_and_data_loss() -> None:
     cluster = small_cluster()
     redis = Deployment(namespace="shop", name="redis", replicas=1, kind="StatefulSet", service=True)
-    redis.shape = PodShape(has_empty_dir=True)
+    redis.shape, redis.empty_dir_bytes = PodShape(has_empty_dir=True), 0
     cluster.world.pods.deployments.append(redis)
     cluster.world.settle()
     session = cluster.session()
     await session.clock.sleep(60)
     upgrade, _ = await plan_with_state(session, Goal(kubernetes="1.37.0"))
     await complete(cluster, upgrade, RUN)
+    redis.empty_dir_bytes = 1 << 30
     requests = await offered_rollbacks(cluster)
     assert len(requests) == 3
     for request in requests:

@@ -179,9 +179,20 @@ class SimWorkloads(SimPort):
     async def read_storage(self) -> tuple[StorageItem, ...]:
         return tuple((await self._call_api()).pods.storage)
 
-    async def read_volumes(self) -> Workloads:
+    async def read_volumes(self, node: str = "") -> Workloads:
         facts = workload_facts(await self._call_api())
-        return Workloads(nodes=facts.nodes, claims=facts.claims, volumes=facts.volumes)
+        pods = tuple(pod for pod in facts.pods if node and pod.node == node)
+        return Workloads(nodes=facts.nodes, claims=facts.claims, volumes=facts.volumes, pods=pods)
+
+    async def read_empty_dirs(self, node: str) -> dict[str, int]:
+        pods = (await self._call_api()).pods
+        return {
+            pod.uid: d.empty_dir_bytes
+            for d in pods.deployments
+            if d.shape and d.shape.has_empty_dir and d.empty_dir_bytes is not None
+            for pod in pods.pods_of(d)
+            if pod.node == node
+        }
 
 
 class SimLease(SimPort):

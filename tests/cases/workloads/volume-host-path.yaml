@@ -1,5 +1,5 @@
-# The hostPath directory might not exist on the new node.
-# expect: W106 warning
+# The hostPath directory is deleted with its machine.
+# expect: W106 blocker
 # expect: method web evict
 ---
 apiVersion: apps/v1

@@ -1,5 +1,5 @@
 # A StatefulSet that keeps its data in an emptyDir.
-# expect: W106 warning
+# expect: W106 blocker
 # expect: W113 warning
 # expect: method db evict
 ---

@@ -25,6 +25,7 @@ from pawl.check.lint.finding import LintFinding
 from pawl.check.ports.inventory import InventoryCluster
 from pawl.check.ports.scan import AuditLogs, ScannableCluster
 from pawl.core.drain.execution.dry_runs import with_eviction_denials
+from pawl.core.drain.execution.empty_dirs import with_empty_dir_sizes
 from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains, nodes_to_drain
 from pawl.core.engine.cluster_ports import ClusterPorts
 from pawl.core.formats.host_config.error_location import locate_error
@@ -243,6 +244,7 @@ class PreflightCollector:
         hooks = self.session.config.hooks
         nodes = nodes_to_drain(state, target, hooks)
         facts = await with_restart_checks(self.session.kube, facts, nodes)
+        facts = await with_empty_dir_sizes(self.session.workloads, facts, nodes)
         with suppress(PawlError):  # Planning needs only read access, and the preflight repeats it.
             facts = await with_eviction_denials(self.session.kube, facts, nodes)
         policy = self.session.config.policy

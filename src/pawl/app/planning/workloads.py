@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from pawl.app.planning.restart_checks import with_restart_checks
+from pawl.core.drain.execution.empty_dirs import with_empty_dir_sizes
 from pawl.core.drain.planning.move_plan import MovePlan
 from pawl.core.drain.planning.planner import plan_pod_moves
 from pawl.core.drain.planning.scenario import is_only_node, replace_all, upgrade_in_place
@@ -27,7 +28,9 @@ async def read_workloads(config: Path | None) -> WorkloadSnapshot:
     """Read the workloads of a cluster from the same source that plans and runs use."""
     async with open_session(config) as session:
         facts = await session.workloads.read()
-        facts = await with_restart_checks(session.kube, facts, [n.name for n in facts.nodes])
+        nodes = [n.name for n in facts.nodes]
+        facts = await with_restart_checks(session.kube, facts, nodes)
+        facts = await with_empty_dir_sizes(session.workloads, facts, nodes)
         return WorkloadSnapshot(
             facts, session.config.policy, any(g.role == "worker" for g in session.config.groups)
         )

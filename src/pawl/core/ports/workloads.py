@@ -20,10 +20,16 @@ class WorkloadReader(Protocol):
         `error` for each unreadable resource. Raises `PawlError` if API discovery fails."""
         ...
 
-    async def read_volumes(self) -> Workloads:
-        """Return only the nodes, PersistentVolumes and claims, from the watches if they work.
+    async def read_volumes(self, node: str = "") -> Workloads:
+        """Return only the nodes, CSI drivers, PersistentVolumes and claims, from the watches if
+        they work, and the pods of `node`.
 
         Raises:
             PawlError: One of these lists could not be read.
         """
+        ...
+
+    async def read_empty_dirs(self, node: str) -> dict[str, int]:
+        """Return the bytes in each pod's emptyDir volumes on disk, by the pod's UID. The kubelet
+        measures them once a minute, so a new pod is missing. Raises `PawlError`."""
         ...

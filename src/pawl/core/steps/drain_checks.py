@@ -18,7 +18,7 @@ from pawl.core.model.outages import Regression
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.steps.applications import application_outages, pause_for
 from pawl.core.steps.destinations import failing_copies, unusable_destinations
-from pawl.core.steps.storage import unhealthy_replicas
+from pawl.core.steps.storage import MEASUREMENT_SECONDS, unhealthy_replicas, unmeasured_empty_dirs
 
 Stage = Literal["node", "hooks", "cordon", "evictions"]
 """What a check precedes: all work on the node, its `before_drain` hooks, its cordon, or its first
@@ -49,6 +49,7 @@ CHECKS = (
     DrainCheck("node", unhealthy_replicas, lambda timeouts: timeouts.eviction),
     DrainCheck("hooks", application_outages, poll_seconds=1.0, is_forecast=False),
     DrainCheck("cordon", moving_operators, poll_seconds=1.0, delays_abort=True),
+    DrainCheck("evictions", unmeasured_empty_dirs, lambda timeouts: MEASUREMENT_SECONDS, 15.0),
     # Device plugins and node labelers are DaemonSets.
     DrainCheck("evictions", unusable_destinations, lambda timeouts: timeouts.daemonsets_ready),
     DrainCheck("evictions", failing_copies),

@@ -1,6 +1,7 @@
 """Check that the remaining drains can evict their pods, before a run commits to them."""
 
 from pawl.core.drain.execution.dry_runs import with_eviction_denials
+from pawl.core.drain.execution.empty_dirs import with_empty_dir_sizes
 from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
 from pawl.core.engine.context import Context
 from pawl.core.model.facts.cluster import ClusterState
@@ -14,7 +15,8 @@ _CODES = (Code.PDB_NEVER_ALLOWS, Code.PDB_OVERLAP, Code.PDB_EXHAUSTED, Code.EVIC
 
 
 async def tested_forecast(ctx: Context, facts: Workloads, state: ClusterState) -> DrainForecast:
-    """Dry-run the evictions of the remaining drains, and return the forecast of the drains."""
+    """Return the forecast of the remaining drains, with dry runs and the sizes of emptyDirs."""
+    facts = await with_empty_dir_sizes(ctx.ports.workloads, facts, _pending_nodes(ctx))
     facts = await with_eviction_denials(ctx.ports.kube, facts, _pending_nodes(ctx))
     return forecast_drains(
         facts,

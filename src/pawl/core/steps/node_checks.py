@@ -118,21 +118,21 @@ async def new_pods(ctx: Context, node: str) -> list[str]:
 
 
 async def has_no_local_data(ctx: Context, node: str) -> Verdict:
-    """Check that deleting the node's machine destroys no volume or replica without a waiver."""
+    """Check that deleting the node's machine destroys no data without a waiver."""
     storage = await ctx.ports.workloads.read_storage()
     for unread in health_obstacles([item for item in storage if item.error]):
         if not ctx.accepts(unread):
             return Unknown(unread.sentence())
     try:
-        facts = await ctx.ports.workloads.read_volumes()
+        facts = await ctx.ports.workloads.read_volumes(node)
     except (StepFailed, Unreachable) as error:
-        kinds = ("PersistentVolume", "PersistentVolumeClaim")
+        kinds = ("CSIDriver", "PersistentVolume", "PersistentVolumeClaim")
         if not any(ctx.accepts(unread_workloads(kind, str(error))) for kind in kinds):
             return Unknown(f"the volumes on {node} could not be read: {error}")
         facts = Workloads()
-    if any(v.local and not v.node_terms for v in facts.volumes):
+    if any(v.is_host_path for v in facts.volumes):
         workloads = await ctx.workloads()  # Without all pods, a volume can be on any node.
-        facts = replace(facts, pods=() if workloads.gaps else workloads.pods)
+        facts = replace(facts, pods=facts.pods if workloads.gaps else workloads.pods)
     for found in local_data_obstacles(replace(facts, storage=storage), [node]):
         if not ctx.accepts(found):
             why = (

@@ -1,10 +1,12 @@
-"""Check that replicated storage has recovered before the next node is cordoned."""
+"""The checks of storage before a drain: the health of replicas, and the size of emptyDirs."""
 
 from collections.abc import Sequence
 
 from pawl.core.drain.execution.node_markers import observe_nodes
 from pawl.core.drain.execution.pending_drain import PendingDrain
-from pawl.core.drain.planning.replicated_storage import last_replicas
+from pawl.core.drain.planning.obstacles import Obstacle
+from pawl.core.drain.planning.pod_data import pods_with_empty_dirs
+from pawl.core.drain.planning.replicated_storage import health_obstacles, last_replicas
 from pawl.core.engine.context import Context
 from pawl.core.model.events import Milestone
 from pawl.core.model.facts.markers import is_cordoned_by_pawl
@@ -12,6 +14,27 @@ from pawl.core.model.findings import Code
 from pawl.core.model.kube.storage import StorageItem
 from pawl.core.model.outages import Regression
 from pawl.core.model.run_state import UNHEALTHY_STORAGE
+
+MEASUREMENT_SECONDS = 180.0
+"""How long a drain waits for a size. The kubelet notices a new pod's volumes within a minute
+(--volume-stats-agg-period), and then has to scan them."""
+
+
+async def unmeasured_empty_dirs(drain: PendingDrain) -> list[Regression]:
+    """Return the workloads whose emptyDir would be deleted although its size is unknown."""
+    facts, node = (await drain.order()).facts, drain.node
+    ready = {n.name for n in facts.nodes if n.name == node and n.ready}
+    why = facts.statistics_errors.get(node, "its kubelet has not reported it")
+    pods = (p for p in pods_with_empty_dirs(facts, ready) if p.uid not in facts.empty_dir_bytes)
+    return [
+        Regression(
+            subject=f"empty-dir/{key}",
+            problem=f"The drain of {node} deletes an emptyDir of {key}, whose size is unknown: "
+            f"{why}.",
+        )
+        for key in sorted({pod.owner for pod in pods})
+        if not drain.ctx.accepts(Obstacle(code=Code.LOCAL_DATA, workload=key, message=""))
+    ]
 
 
 async def unhealthy_replicas(drain: PendingDrain) -> list[Regression]:
@@ -51,12 +74,12 @@ def _problems(
 ) -> list[Regression]:
     """Return the reasons to wait. `first` is the first observation of this wait.
 
-    A state is tolerated if the plan reports it and every earlier drain has seen it.
+    A state is tolerated if it is waived and every earlier drain has seen it.
     """
     unhealthy = [i for i in storage if i.state]
     recorded = (s.milestones.get(UNHEALTHY_STORAGE) for s in ctx.view().steps.values())
     earlier = [value.splitlines() for value in recorded if value is not None]
-    known = {f.subject for f in ctx.plan.findings if f.code == Code.STORAGE_UNHEALTHY}
+    known = {found.subject for found in health_obstacles(unhealthy) if ctx.accepts(found)}
     known = known.intersection(*earlier)
     last = {i.name for i in last_replicas(storage, [node])}
     found = {

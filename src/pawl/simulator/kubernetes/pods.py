@@ -145,6 +145,8 @@ class Deployment:
     traffic_policy: str = "Cluster"
     operator: str = ""
     shape: PodShape | None = None
+    empty_dir_bytes: int | None = 1 << 30
+    """The size that the kubelet reports, if `shape` has an emptyDir."""
     restart_denial: str | None = None
     elects_leader: bool = False
     breaks_on: str = ""

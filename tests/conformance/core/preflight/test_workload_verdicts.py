@@ -236,8 +236,8 @@ async def test_large_empty_dir_needs_consent_in_place(tmp_path: Path) -> None:
     assert severities(found.plan, "PAWL-W106") == ["blocker"]
 
 
-@pytest.mark.parametrize(("path", "expected"), [("/srv/db", ["warning"]), ("/var/log", [])])
-async def test_host_path_warns_in_place_only_if_it_can_hold_data(
+@pytest.mark.parametrize(("path", "expected"), [("/srv/db", ["blocker"]), ("/var/log", [])])
+async def test_host_path_blocks_in_place_only_if_it_can_hold_data(
     tmp_path: Path, path: str, expected: list[str]
 ) -> None:
     volumes = [{"name": "host", "hostPath": {"path": path}}]

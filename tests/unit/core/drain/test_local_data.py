@@ -5,11 +5,15 @@ from typing import Any
 import msgspec
 import pytest
 
+from pawl.core.drain.planning.forecast import forecast_drains
 from pawl.core.drain.planning.local_data import local_data_obstacles
 from pawl.core.formats.workloads.collector import KIND_SCHEMAS, WorkloadCollector
-from pawl.core.model.kube.facts import HOSTNAME, ZONE
+from pawl.core.model.kube.facts import HOSTNAME, ZONE, Workloads
+from pawl.core.model.plan import Target
+from support.cluster_states import cluster
 
-LOCAL, CSI = {"local": {"path": "/data"}}, {"csi": {"driver": "example.com"}}
+LOCAL, CSI = {"local": {"path": "/data"}}, {"csi": {"driver": "ebs.csi.aws.com"}}
+UNKNOWN = {"csi": {"driver": "example.com"}}
 RELEASED = {"claimRef": {"namespace": "shop", "name": "old", "uid": "1"}}
 EPHEMERAL = {"ownerReferences": [{"kind": "Pod", "name": "a", "controller": True}]}
 
@@ -22,7 +26,7 @@ def on(key: str, *values: str) -> dict[str, Any]:
 CASES = {
     "claim without a workload": (LOCAL | on(HOSTNAME, "host-a"), {}, True),
     "custom node label": (LOCAL | on("disk", "disk-a"), {}, True),
-    "local CSI driver": (CSI | on("topology.topolvm.io/node", "a"), {}, True),
+    "local CSI driver": (UNKNOWN | on("topology.topolvm.io/node", "a"), {}, True),
     "Node object already deleted": (LOCAL | on(HOSTNAME, "gone"), {}, True),
     "hostPath on an unknown node": ({"hostPath": {"path": "/data"}}, {}, True),
     "released and retained": (LOCAL | on(HOSTNAME, "host-a") | RELEASED, None, True),
@@ -39,9 +43,7 @@ CASES = {
 }
 
 
-@pytest.mark.parametrize("case", CASES)
-def test_volume_blocks_only_if_its_data_is_lost_with_the_node(case: str) -> None:
-    volume, claim, is_lost = CASES[case]
+def cluster_with(volume: object, claim: dict[str, Any] | None, **driver: str) -> Workloads:
     collector = WorkloadCollector()
 
     def add(kind: str, metadata: object, spec: object) -> None:
@@ -51,6 +53,7 @@ def test_volume_blocks_only_if_its_data_is_lost_with_the_node(case: str) -> None
     for n in "ab":
         labels = {HOSTNAME: f"host-{n}", ZONE: f"zone-{n}", "disk": f"disk-{n}"}
         add("Node", {"name": n, "labels": labels}, {})
+    add("CSIDriver", {"name": "example.com", "annotations": driver}, {})
     add("PersistentVolume", {"name": "pv", "uid": "u"}, volume)
     if claim is not None:
         add(
@@ -58,7 +61,45 @@ def test_volume_blocks_only_if_its_data_is_lost_with_the_node(case: str) -> None
             {"namespace": "shop", "name": "db", **claim},
             {"volumeName": "pv"},
         )
-    found = local_data_obstacles(collector.facts(), ["a", "gone"])
+    return collector.facts()
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_volume_blocks_only_if_its_data_is_lost_with_the_node(case: str) -> None:
+    volume, claim, is_lost = CASES[case]
+    found = local_data_obstacles(cluster_with(volume, claim), ["a", "gone"])
     assert [(o.code, o.subject, o.uid) for o in found] == [
         ("PAWL-W106", "PersistentVolume pv", "u")
     ] * is_lost
+
+
+@pytest.mark.parametrize(
+    ("volume", "may_be_lost"),
+    [
+        (UNKNOWN, True),
+        (UNKNOWN | on(ZONE, "zone-a"), True),
+        (UNKNOWN | on("disk", "disk-a"), True),
+        (UNKNOWN | on(HOSTNAME, "host-a", "host-b"), True),
+        ({"flexVolume": {"driver": "example.com"}}, True),
+        ({"csi": {"driver": "example-csi.ceph.com"}}, True),
+        (UNKNOWN | on(ZONE, "zone-b"), False),
+        (UNKNOWN | on(HOSTNAME, "host-b"), False),
+        ({"csi": {"driver": "rook-ceph.rbd.csi.ceph.com"}}, False),
+        ({"nfs": {"server": "nas", "path": "/db"}}, False),
+    ],
+)
+def test_volume_of_an_unknown_driver_may_be_on_any_node_that_can_mount_it(
+    volume: object, may_be_lost: bool
+) -> None:
+    found = local_data_obstacles(cluster_with(volume, {}), ["a"])
+    assert [(o.code, o.is_blocking) for o in found] == [("PAWL-W126", True)] * may_be_lost
+
+
+@pytest.mark.parametrize(("storage", "is_unknown"), [("external", False), ("externl", True)])
+def test_unknown_storage_loses_one_node_at_a_time_unless_it_is_external(
+    storage: str, is_unknown: bool
+) -> None:
+    facts = cluster_with(UNKNOWN, {}, **{"pawl.dev/storage": storage})
+    forecast = forecast_drains(facts, cluster(), Target(kubernetes="1.37.0"), eviction_timeout=1.0)
+    assert [(g.nodes, g.limit) for g in forecast.node_groups] == [({"a", "b"}, 1)] * is_unknown
+    assert len([*local_data_obstacles(facts, ["a"])]) == is_unknown

@@ -13,11 +13,15 @@ from msgspec.structs import replace
 
 from pawl.core.adapters.kube.applications import endpoint_slices, endpoints_of
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
+from pawl.core.adapters.kube.paths import segment
 from pawl.core.adapters.kube.storage import read_storage
 from pawl.core.adapters.kube.watch_cache import ObjectIdentity
 from pawl.core.formats.workloads.collector import KIND_SCHEMAS, WorkloadCollector
+from pawl.core.formats.workloads.pod_spec import disk_empty_dirs
 from pawl.core.model.errors import PawlError
 from pawl.core.model.json_input import decode_json
+from pawl.core.model.kube.api_common import ApiStruct, MetaPart
+from pawl.core.model.kube.api_pods import PodPart
 from pawl.core.model.kube.facts import Service, Workloads
 from pawl.core.model.kube.kinds import OPTIONAL, PATHS
 from pawl.core.model.kube.storage import StorageItem
@@ -27,6 +31,22 @@ LARGE_KINDS = ("ReplicaSet", "Pod", "ConfigMap")
 in memory."""
 MAX_CONCURRENT_LISTS = 6
 """Limits concurrent list requests, to avoid overloading an API server during an upgrade."""
+
+
+class _VolumeStats(ApiStruct, frozen=True, kw_only=True):
+    name: str = ""
+    used_bytes: int | None = None
+
+
+class _PodStats(ApiStruct, frozen=True, kw_only=True):
+    pod_ref: MetaPart = MetaPart()
+    volume: tuple[_VolumeStats, ...] | None = None
+
+
+class _Summary(ApiStruct, frozen=True, kw_only=True):
+    """The kubelet's Summary API (k8s.io/kubelet/pkg/apis/stats/v1alpha1)."""
+
+    pods: tuple[_PodStats, ...] | None = None
 
 
 class ApiWorkloads:
@@ -64,13 +84,34 @@ class ApiWorkloads:
     async def read_storage(self) -> tuple[StorageItem, ...]:
         return await read_storage(self._client)
 
-    async def read_volumes(self) -> Workloads:
+    async def read_volumes(self, node: str = "") -> Workloads:
         gatherer = WorkloadCollector()
-        for kind in ("Node", "PersistentVolume", "PersistentVolumeClaim"):
+        for kind in ("Node", "CSIDriver", "PersistentVolume", "PersistentVolumeClaim"):
             gatherer.add(
                 kind, await self._client.list_all(PATHS[kind], KIND_SCHEMAS[kind], followed=True)
             )
+        gatherer.add("Pod", await self._pods_on(node) if node else ())
         return gatherer.facts()
+
+    async def read_empty_dirs(self, node: str) -> dict[str, int]:
+        path = f"{PATHS['Node']}/{segment(node)}/proxy/stats/summary"
+        summary = await self._client.get(path, _Summary)
+        used = {
+            (pod.pod_ref.uid, volume.name): volume.used_bytes
+            for pod in summary.pods or ()
+            for volume in pod.volume or ()
+            if volume.used_bytes is not None
+        }
+        found = {}
+        for pod in await self._pods_on(node):
+            volumes = [(pod.metadata.uid, name) for name in disk_empty_dirs(pod.spec)]
+            if volumes and all(volume in used for volume in volumes):
+                found[pod.metadata.uid] = sum(used[volume] for volume in volumes)
+        return found
+
+    async def _pods_on(self, node: str) -> list[PodPart]:
+        selector = {"fieldSelector": f"spec.nodeName={node}"}
+        return await self._client.list_all(PATHS["Pod"], PodPart, selector)
 
 
 async def gather_workloads(client: KubeClient) -> WorkloadCollector:

@@ -14,6 +14,7 @@ from functools import partial
 import msgspec
 from msgspec.structs import replace
 
+from pawl.core.drain.execution.empty_dirs import with_empty_dir_sizes
 from pawl.core.drain.inventory.classify import may_be_operator
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION, PASSIVE_METHODS, Method
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
@@ -177,6 +178,7 @@ async def _read_workloads(
     facts = await ctx.workloads()
     if facts.gaps:
         return facts, None
+    facts = await with_empty_dir_sizes(ctx.ports.workloads, facts, nodes)
     ctx.drains.cap(facts)
     pace, timeout = ctx.plan.pace, ctx.timeouts.eviction
     return facts, DrainPlanner(facts, nodes, pace=pace, eviction_timeout=timeout)

@@ -12,7 +12,13 @@ from collections.abc import Iterable, Sequence
 from typing import Literal
 
 from pawl.core.formats.workloads.collector import BARE, STATIC
-from pawl.core.model.kube.facts import AdmissionWebhook, Controller, Pod, has_primary_label
+from pawl.core.model.kube.facts import (
+    AdmissionWebhook,
+    Controller,
+    Pod,
+    PodShape,
+    has_primary_label,
+)
 from pawl.core.model.kube.owners import BUILT_IN, is_task
 
 WorkloadClass = Literal[
@@ -78,6 +84,15 @@ DATA_STORES = (
 with the same `part-of` label are assumed to depend on it."""
 
 
+def is_data_store(shape: PodShape) -> bool:
+    """Return whether one of a pod's images is named like a data store."""
+    return any(_image_name(image) in DATA_STORES for image in shape.images)
+
+
+def _image_name(image: str) -> str:
+    return re.split("[:@]", image.rpartition("/")[2])[0].replace("_", "-")
+
+
 def class_of(controller: Controller) -> WorkloadClass:
     """Return the class of a workload: its built-in Kubernetes kind, "bare" for a pod without a
     controller, "static" for a static pod, or "custom" for any other kind. The class does not depend
@@ -127,8 +142,7 @@ def category_of(
     `services` are the keys of the Services that select it."""
     if controller.pod_labels.get(DNS_LABEL[0]) == DNS_LABEL[1]:
         return Category.NETWORK
-    basenames = (image.rpartition("/")[2] for image in controller.shape.images)
-    names = [f"-{re.split('[:@]', name)[0].replace('_', '-')}-" for name in basenames]
+    names = [f"-{_image_name(image)}-" for image in controller.shape.images]
     repositories = [image.partition(":")[0].lower() for image in controller.shape.images]
     for tier, words in IMAGE_KEYWORDS:
         for word in words:

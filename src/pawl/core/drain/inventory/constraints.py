@@ -35,5 +35,3 @@ class MoveConstraints(FrozenStruct, frozen=True, kw_only=True):
     hooks: Sequence[AdmissionWebhook]
     eviction_timeout: float
     """The maximum seconds that a drain waits for one pod to leave the node."""
-    in_place: bool = False
-    """Whether each drained node returns to the cluster afterward with its local disk intact."""

@@ -1,4 +1,4 @@
-"""Finds obstacles to moving a workload: PDBs, local data, finalizers, operators and webhooks.
+"""Finds obstacles to moving a workload: PDBs, claims, finalizers, operators and webhooks.
 
 Each obstacle records whether it would block `kubectl drain` forever, and how the plan resolves it.
 """
@@ -7,7 +7,6 @@ from collections.abc import Iterable, Sequence
 
 from pawl.core.drain.inventory.classify import (
     can_switch_over,
-    class_of,
     operator_of,
     runs_to_completion,
 )
@@ -16,14 +15,8 @@ from pawl.core.drain.inventory.pdb_analysis import PdbAnalysis
 from pawl.core.drain.planning.obstacles import DEGRADED_REMEDY, Obstacle, Resolution
 from pawl.core.model.findings import Code, Severity, Subject
 from pawl.core.model.kube.facts import Claim, Controller, Pod, PodShape
-from pawl.core.model.kube.quantity import format_bytes
 from pawl.core.model.plural import counted
 
-LARGE_EMPTY_DIR_BYTES = 10 << 30
-"""The emptyDir size limit from which data loss needs a waiver. Smaller limits are common for
-temporary files and caches in containers with a read-only root filesystem."""
-SYSTEM_PATHS = ("/dev/", "/etc/", "/lib/", "/proc/", "/run/", "/sys/", "/var/log/", "/var/run/")
-"""Host directories that every node has and that hold no application data."""
 JOB_TRACKING = "batch.kubernetes.io/job-tracking"
 """The finalizer that the Job controller adds and removes itself."""
 
@@ -324,74 +317,6 @@ def _claims(
                 "completes that deletion, which can delete the volume.",
                 remedy="Copy the data, then delete the pod and create the claim again.",
             )
-        volume = constraints.volumes.get(claim.volume)
-        if constraints.in_place and volume and volume.local and not volume.node_terms:
-            yield Obstacle(
-                code=Code.LOCAL_DATA,
-                workload=controller.key,
-                message=f"claim {claim.name} is the hostPath volume {volume.name}, which has no "
-                "node affinity. After the drain, the pod can start on a node without its data.",
-                remedy="Bind the pod to its node with a nodeSelector, or move the data.",
-                severity=Severity.WARNING,
-            )
-            return
-
-
-def _empty_dir_data(
-    controller: Controller, moving: Sequence[Pod], _: MoveConstraints
-) -> Iterable[Obstacle]:
-    s = _shape(controller, moving)
-    large = s.empty_dir_limit >= LARGE_EMPTY_DIR_BYTES
-    loses_data = moving and s.has_empty_dir and not runs_to_completion(controller, moving)
-    if loses_data and (large or controller.kind == "StatefulSet"):
-        limit = f" of up to {format_bytes(s.empty_dir_limit)}" if s.empty_dir_limit else ""
-        yield Obstacle(
-            code=Code.LOCAL_DATA,
-            workload=controller.key,
-            message=f"stores data in an emptyDir{limit}, which is lost when the pod is evicted.",
-            severity=Severity.BLOCKER if large else Severity.WARNING,
-        )
-
-
-def _host_paths(
-    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
-) -> Iterable[Obstacle]:
-    paths = _shape(controller, moving).host_paths
-    if paths and not constraints.in_place and class_of(controller) not in ("DaemonSet", "static"):
-        yield Obstacle(
-            code=Code.LOCAL_DATA,
-            workload=controller.key,
-            message=f"mounts the hostPath {', '.join(paths)}, which a new node may not have.",
-            remedy="Check that the path exists on new nodes, or that it may be empty.",
-            severity=Severity.WARNING,
-        )
-
-
-def _host_data(
-    controller: Controller, moving: Sequence[Pod], constraints: MoveConstraints
-) -> Iterable[Obstacle]:
-    """Find hostPath data that a pod leaves behind when an in-place upgrade moves it."""
-    s = _shape(controller, moving)
-    paths = [p for p in s.host_paths if p != "/" and not f"{p}/".startswith(SYSTEM_PATHS)]
-    # A custom controller can choose the node of each pod. A built-in one cannot.
-    is_custom = class_of(controller) == "custom"
-    unbound = not (s.node_selector or s.node_terms or controller.pinned or is_custom)
-    if (
-        constraints.in_place
-        and moving
-        and paths
-        and unbound
-        and controller.kind != "Pod"
-        and not runs_to_completion(controller, moving)
-    ):
-        yield Obstacle(
-            code=Code.LOCAL_DATA,
-            workload=controller.key,
-            message=f"mounts the hostPath {', '.join(paths)}. The drain moves its pod to another "
-            "node, where that directory has different contents.",
-            remedy="If the pod stores data there, bind it to its node with a nodeSelector.",
-            severity=Severity.WARNING,
-        )
 
 
 def start_order_obstacles(
@@ -428,9 +353,6 @@ _POD_CHECKS = (
     _finalizers,
     _long_grace_period,
     _claims,
-    _empty_dir_data,
-    _host_paths,
-    _host_data,
     _custom_scheduler,
 )
 

@@ -15,6 +15,7 @@ import msgspec
 
 from pawl.core.drain.inventory.constraints import PASSIVE_METHODS
 from pawl.core.drain.planning.denied_evictions import denied_evictions, stalled_operators
+from pawl.core.drain.planning.local_data import unknown_storage
 from pawl.core.drain.planning.lost_daemonsets import lost_daemonsets
 from pawl.core.drain.planning.move_plan import MovePlan, WorkloadPlan
 from pawl.core.drain.planning.node_groups import NodeGroup, node_groups
@@ -196,7 +197,14 @@ def forecast_drains(
         cordoned={n.name for n in state.nodes if n.unschedulable and not is_cordoned_by_pawl(n)},
         node_bound={o.workload for o in forecast.obstacles if o.code == Code.NODE_BOUND_POD},
     )
-    return msgspec.structs.replace(forecast, obstacles=(*forecast.obstacles, *excluded))
+    # pawl cannot see the replicas of these systems, so any two nodes may have the only ones.
+    unknown = unknown_storage(facts, facts.nodes)
+    serial = (NodeGroup(f"storage system {d}", frozenset(nodes), 1) for d, nodes in unknown.items())
+    return msgspec.structs.replace(
+        forecast,
+        obstacles=(*forecast.obstacles, *excluded),
+        node_groups=(*forecast.node_groups, *serial),
+    )
 
 
 def _merged(in_place: DrainForecast, surged: DrainForecast) -> DrainForecast:
@@ -365,7 +373,6 @@ def _relevant_obstacles(move_plan: MovePlan) -> Iterator[Obstacle]:
         is_general = o.severity is Severity.BLOCKER or o.code in (
             Code.WEBHOOK_NOT_REDUNDANT,
             Code.WORKLOAD_DEGRADED,
-            Code.STORAGE_UNHEALTHY,
         )
         if is_general or (o.workload in moving and not o.has(Trait.ADVICE)):
             yield o

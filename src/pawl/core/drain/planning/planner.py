@@ -24,6 +24,7 @@ from pawl.core.drain.planning.local_data import local_data_obstacles
 from pawl.core.drain.planning.methods import MethodChoice, choose_method
 from pawl.core.drain.planning.move_plan import Move, MovePlan, Wave, WorkloadPlan
 from pawl.core.drain.planning.obstacles import DEGRADED_REMEDY, Obstacle, obstacle_sort_key
+from pawl.core.drain.planning.pod_data import moved_data_obstacles
 from pawl.core.drain.planning.predicted_times import MoveTimes, predict_move_times
 from pawl.core.drain.planning.replicated_storage import health_obstacles
 from pawl.core.drain.planning.restart_rules import max_unavailable_pods
@@ -138,6 +139,7 @@ def _plan(
         obstacles += node_bound_obstacles(scope, decisions, constraints, placements.node_bound)
     else:
         obstacles += placements.obstacles
+    obstacles += moved_data_obstacles(scope, constraints)
     obstacles += local_data_obstacles(scope.facts, scope.scenario.deleted)
     obstacles += health_obstacles(scope.facts.storage if scope.scenario.old else ())
     obstacles += webhook_obstacles(scope)

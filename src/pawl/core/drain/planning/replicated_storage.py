@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
 from pawl.core.drain.planning.obstacles import Obstacle
-from pawl.core.model.findings import Code, Severity, Subject
+from pawl.core.model.findings import Code, Subject
 from pawl.core.model.kube.storage import StorageItem
 from pawl.core.model.plural import abbreviate
 
@@ -44,16 +44,15 @@ def deletion_obstacles(
 
 
 def health_obstacles(storage: Sequence[StorageItem]) -> Iterator[Obstacle]:
-    """Yield a warning for each unhealthy object, and a blocker for each unreadable resource."""
+    """Yield a blocker for each unhealthy object and each unreadable resource."""
     for item in (i for i in storage if i.state):
         yield Obstacle(
             code=Code.STORAGE_UNHEALTHY,
             about=Subject(name=item.subject),
             message=f"could not be read: {item.error}"
             if item.error
-            else "lacks healthy replicas before the upgrade.",
+            else "lacks healthy replicas, so a drain could stop the remaining ones.",
             remedy="Fix the cause, or waive this finding to ignore the data of this system."
             if item.error
-            else "Repair it first. Otherwise, drains wait only to protect a volume's last replica.",
-            severity=Severity.BLOCKER if item.error else Severity.WARNING,
+            else "Wait until it has recovered, or repair it.",
         )

@@ -97,7 +97,6 @@ class MoveScope:
             quotas=_by_namespace(f.quotas),
             hooks=f.hooks,
             eviction_timeout=eviction_timeout,
-            in_place=self.scenario.in_place,
         )
 
 

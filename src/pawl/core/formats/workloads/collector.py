@@ -72,8 +72,11 @@ KIND_SCHEMAS: dict[str, type[Any]] = {
 STATIC = "Static"
 """The placeholder kind for the workload of a static pod, which has no controller in the API."""
 BARE = "Pod"
+SAFE_TO_EVICT = "cluster-autoscaler.kubernetes.io/safe-to-evict"
+STORAGE_ANNOTATION = "pawl.dev/storage"
+"""With the value "external" on a CSIDriver, it declares that the driver stores no data on nodes."""
 DO_NOT_EVICT_ANNOTATIONS = (
-    ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
+    (SAFE_TO_EVICT, "false"),
     ("karpenter.sh/do-not-disrupt", "true"),
     ("karpenter.sh/do-not-evict", "true"),
 )
@@ -94,6 +97,7 @@ class WorkloadCollector:
         self._ready_since: dict[str, float] = {}
         self._limits: dict[str, tuple[tuple[str, int], ...]] = {}
         self._unattached: list[str] = []
+        self._external_drivers: list[str] = []
         self._classes: list[StorageClass] = []
         self._volumes: list[Volume] = []
         self._claims: list[Claim] = []
@@ -148,6 +152,8 @@ class WorkloadCollector:
             case "CSIDriver":
                 if not item.spec.attach_required:
                     self._unattached.append(item.metadata.name)
+                if (item.metadata.annotations or {}).get(STORAGE_ANNOTATION) == "external":
+                    self._external_drivers.append(item.metadata.name)
             case "StorageClass":
                 self._classes.append(convert.storage_class(item))
             case "PersistentVolume":
@@ -207,6 +213,7 @@ class WorkloadCollector:
             hooks=tuple(self._hooks),
             quotas=tuple(self._quotas),
             unattached=tuple(self._unattached),
+            external_drivers=tuple(self._external_drivers),
             unread=tuple(self._unread),
             unread_in=self._unread_in,
         )
@@ -321,6 +328,7 @@ class WorkloadCollector:
                     unix_time(status.start_time), ready, self._ready_since.get(spec.node_name)
                 ),
                 kept=next((k for k, v in DO_NOT_EVICT_ANNOTATIONS if annotations.get(k) == v), ""),
+                is_safe_to_evict=annotations.get(SAFE_TO_EVICT) == "true",
             )
         )
 

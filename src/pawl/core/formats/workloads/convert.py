@@ -95,7 +95,7 @@ def volume(item: o.PersistentVolumePart) -> Volume:
         uid=item.metadata.uid,
         retained=was_bound and item.spec.persistent_volume_reclaim_policy == "Retain",
         node_terms=node_terms((required.terms if required else None) or ()),
-        driver=item.spec.csi.driver if item.spec.csi else "",
+        driver=plugin.driver if (plugin := item.spec.csi or item.spec.flex_volume) else "",
         local=item.spec.local is not None or item.spec.host_path is not None,
     )
 

@@ -1,9 +1,12 @@
 """Extracts scheduling properties, resource requests and references from a pod spec."""
 
+import posixpath
 from collections.abc import Iterable, Iterator, Mapping
 
 from pawl.core.model.kube.api_common import NodeTermPart
 from pawl.core.model.kube.api_pods import (
+    EmptyDirPart,
+    MountPart,
     PodResourcesPart,
     PodSpecPart,
     PodTermPart,
@@ -46,7 +49,7 @@ def pod_shape_of(
     node = spec.affinity.node.required if spec.affinity and spec.affinity.node else None
     affinity = spec.affinity.pod.required if spec.affinity and spec.affinity.pod else None
     anti_affinity = spec.affinity.anti.required if spec.affinity and spec.affinity.anti else None
-    empty_dirs = [e for v in spec.volumes or () if (e := v.empty_dir) is not None and not e.medium]
+    empty_dirs = disk_empty_dirs(spec).values()
     probes = [c.readiness_probe for c in containers if c.readiness_probe is not None]
     limits: dict[str, int] = {}
     for c in (
@@ -78,10 +81,27 @@ def pod_shape_of(
         gates=tuple(g.condition_type for g in spec.gates or ()),
         has_empty_dir=bool(empty_dirs),
         empty_dir_limit=max((parse(e.size_limit) for e in empty_dirs if e.size_limit), default=0),
-        host_paths=tuple(sorted(v.host_path.path for v in spec.volumes or () if v.host_path)),
+        host_paths=tuple(sorted(set(_writable_host_paths(spec)))),
         images=tuple(dict.fromkeys(c.image for c in containers if c.image)),
         runs_to_completion=spec.restart_policy != "Always",
     )
+
+
+def disk_empty_dirs(spec: PodSpecPart) -> dict[str, EmptyDirPart]:
+    """Return the emptyDir volumes that are not stored in memory, by name."""
+    volumes = spec.volumes or ()
+    return {v.name: v.empty_dir for v in volumes if v.empty_dir and not v.empty_dir.medium}
+
+
+def _writable_host_paths(spec: PodSpecPart) -> Iterator[str]:
+    containers = (*(spec.init_containers or ()), *(spec.containers or ()))
+    for volume in spec.volumes or ():
+        if volume.host_path is None or volume.host_path.type in ("Socket", "CharDevice"):
+            continue
+        mounts = [m for c in containers for m in c.volume_mounts or () if m.name == volume.name]
+        for mount in mounts or [MountPart()]:  # A webhook may add the mount to a template's pods.
+            if not mount.read_only:
+                yield posixpath.normpath(posixpath.join(volume.host_path.path, mount.sub_path))
 
 
 def _host_ports(spec: PodSpecPart) -> Iterator[tuple[str, int]]:

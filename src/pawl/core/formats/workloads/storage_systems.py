@@ -72,6 +72,17 @@ STORAGE_RESOURCES = (
                     node="metadata name", state="status phase", healthy="Online"),
 )  # fmt: skip
 
+KNOWN_DRIVERS = (
+    # The systems above. Rook prefixes Ceph's drivers with its namespace.
+    "driver.longhorn.io", "csi.ceph.com", "io.openebs.csi-mayastor", "cstor.csi.openebs.io",
+    "linstor.csi.linbit.com", "pxd.portworx.com",
+    # Cloud disks, file servers and storage arrays.
+    "csi.aws.com", "csi.azure.com", "csi.storage.gke.io", "csi.openstack.org",
+    "csi.vsphere.vmware.com", "csi.hetzner.cloud", "nfs.csi.k8s.io", "smb.csi.k8s.io",
+    "csi.trident.netapp.io",
+)  # fmt: skip
+"""The CSI drivers, or their domains, for which pawl knows whether they store data on nodes."""
+
 
 def storage_items(row: StorageResource, item: dict[str, Any]) -> Iterator[StorageItem]:
     """Yield the location of an API object's data, and each of its unhealthy states."""

@@ -154,6 +154,7 @@ class CsiSource(ApiStruct, frozen=True, kw_only=True):
 class PersistentSpecPart(ApiStruct, frozen=True, kw_only=True):
     node_affinity: VolumeAffinityPart | None = None
     csi: CsiSource | None = None
+    flex_volume: CsiSource | None = None
     claim_ref: MetaPart | None = None
     persistent_volume_reclaim_policy: str = "Retain"
     local: dict[str, Any] | None = None

@@ -143,6 +143,12 @@ class LifecyclePart(ApiStruct, frozen=True, kw_only=True):
         return float(found[1]) if found else 0.0
 
 
+class MountPart(ApiStruct, frozen=True, kw_only=True):
+    name: str = ""
+    read_only: bool = False
+    sub_path: str = ""
+
+
 class ContainerPart(ContainerResourcesPart, frozen=True, kw_only=True):
     name: str = ""
     image: str = ""
@@ -153,6 +159,7 @@ class ContainerPart(ContainerResourcesPart, frozen=True, kw_only=True):
     ports: tuple[PortPart, ...] | None = None
     readiness_probe: ProbePart | None = None
     lifecycle: LifecyclePart | None = None
+    volume_mounts: tuple[MountPart, ...] | None = None
 
     @property
     def command_line(self) -> tuple[str, ...]:
@@ -166,6 +173,7 @@ class EmptyDirPart(ApiStruct, frozen=True, kw_only=True):
 
 class HostPathPart(ApiStruct, frozen=True, kw_only=True):
     path: str = ""
+    type: str = ""
 
 
 class ClaimRef(ApiStruct, frozen=True, kw_only=True):

@@ -185,6 +185,7 @@ class PodShape(FrozenStruct, frozen=True, kw_only=True, cache_hash=True):
     """Whether the pod has a disk-backed emptyDir, whose data is lost on eviction."""
     empty_dir_limit: int = 0
     host_paths: tuple[str, ...] = ()
+    """The files and directories of the node that the pod can write to."""
     images: tuple[str, ...] = ()
     runs_to_completion: bool = False
     """Whether the restart policy lets the pod exit. See also `owners.is_task`."""
@@ -199,6 +200,7 @@ class Pod(Namespaced, frozen=True, kw_only=True):
         startup_seconds: The seconds from the pod's start until it was Ready, or None if it is not
             Ready.
         kept: The annotation with which the pod opts out of eviction, or "".
+        is_safe_to_evict: Whether an annotation declares that its emptyDir volumes may be deleted.
     """
 
     uid: str = ""
@@ -215,6 +217,7 @@ class Pod(Namespaced, frozen=True, kw_only=True):
     waiting: str = ""
     startup_seconds: float | None = None
     kept: str = ""
+    is_safe_to_evict: bool = False
 
     @property
     def finished(self) -> bool:
@@ -314,10 +317,10 @@ class Claim(Namespaced, frozen=True, kw_only=True):
 
 
 class Volume(FrozenStruct, frozen=True, kw_only=True):
-    """A PersistentVolume, with its node affinity and CSI driver.
+    """A PersistentVolume, with its node affinity and its CSI or FlexVolume driver.
 
     `local` is set for a `local` or `hostPath` volume, whose data stays on its node. `driver` is ""
-    for a volume that is not a CSI volume, such as NFS.
+    for a built-in network volume, such as NFS.
     """
 
     name: str
@@ -327,6 +330,11 @@ class Volume(FrozenStruct, frozen=True, kw_only=True):
     uid: str = ""
     retained: bool = False
     """Whether the volume has been bound, and keeps its data after its claim is deleted."""
+
+    @property
+    def is_host_path(self) -> bool:
+        """Whether the volume is a directory of whichever node runs its pod."""
+        return self.local and not self.node_terms
 
 
 class StorageClass(FrozenStruct, frozen=True, kw_only=True):
@@ -464,6 +472,12 @@ class Workloads(msgspec.Struct, frozen=True, kw_only=True):
     quotas: tuple[Quota, ...] = ()
     unattached: tuple[str, ...] = ()
     """The CSI drivers that do not attach volumes (`attachRequired: false`)."""
+    external_drivers: tuple[str, ...] = ()
+    """The CSI drivers whose annotation declares that they store no data on nodes."""
+    empty_dir_bytes: dict[str, int] = {}
+    """The size of each measured pod's emptyDir volumes, by the pod's UID."""
+    statistics_errors: dict[str, str] = {}
+    """Why a node's kubelet did not report those sizes, by node."""
     eviction_denials: dict[str, str] = {}
     """The API server's response for each workload whose dry-run eviction was denied."""
     unread: tuple[Unread, ...] = ()

@@ -24,10 +24,15 @@ SERVER_OWNERS = (
 have `restartPolicy: Never`, because the operator replaces a failed pod itself."""
 
 
+def kind_of(workload: str) -> str:
+    """Return the kind in a workload's key ("namespace/Kind/name")."""
+    return workload.partition("/")[2].partition("/")[0]
+
+
 def is_task(workload: str, may_exit: bool) -> bool:
     """Return whether a pod of a workload ("namespace/Kind/name") runs to completion. `may_exit` is
     whether its restart policy is Never or OnFailure."""
-    kind = workload.partition("/")[2].partition("/")[0]
+    kind = kind_of(workload)
     return kind in ("Job", "CronJob") or (may_exit and kind not in SERVER_OWNERS)
 
 
