@@ -27,6 +27,8 @@ def _entry(code: Code) -> str:
     paragraphs = [f"### {code}: {text.title}", f"{label} {text.description}".strip()]
     if text.harm:
         paragraphs.append(f"Harm: {text.harm}")
+    lowered = f"; as a warning, {text.warning_cost}" if text.warning_cost else ""
+    paragraphs.append(f"[Cost](#costs): {text.cost}{lowered}.")
     paragraphs.append(f"Remedy: {text.remedy}")
     if Trait.LOSES_DATA in code.traits:
         paragraphs.append(

@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pawl.core.model.facts import flags
-from pawl.core.model.findings import Code, Severity, finding
+from pawl.core.model.findings import Code, finding
 from pawl.core.model.plural import abbreviate
 from pawl.core.model.rehearsal import Rehearsal, StageName, StageResult, Verdict
 from pawl.rehearsal import probes
@@ -272,7 +272,7 @@ class StageRunner:
             return replace(strict, status="failed", findings=findings)
         problem += " after finalization, but works before it"
         warnings = (
-            replace(each, severity=Severity.WARNING) if each.is_blocking else each
+            each.as_warning()
             for each in (*strict.findings, finding(Code.ROLLBACK_FAILS, subject, problem))
         )
         return replace(planned, findings=tuple(dict.fromkeys((*planned.findings, *warnings))))

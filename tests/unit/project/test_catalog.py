@@ -3,12 +3,16 @@
 import json
 from pathlib import Path
 
+import msgspec
 import pytest
 from findings_reference import with_entries
 
 from pawl.app.check import waivers
+from pawl.check.lint.finding import RULES as LINT_RULES
+from pawl.check.scan.rules import CODES
+from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.model.errors import ConfigError
-from pawl.core.model.findings import Code, Severity, Trait, finding
+from pawl.core.model.findings import Code, Finding, Severity, Trait, finding
 from pawl.core.model.findings.catalog import RETIRED
 from pawl.core.model.findings.entry import texts
 from pawl.core.model.waivers import Waiver, apply
@@ -68,7 +72,41 @@ def test_finding_takes_its_severity_and_remedy_from_the_catalog() -> None:
     found = finding(Code.WAIVER_UNUSED, "waiver", "covers no finding.")
     assert (found.severity, found.remedy) == (Severity.WARNING, "Remove the waiver.")
     assert finding(Code.DISK_FULL, "disk", "is full.").is_blocking
-    assert not finding(Code.DISK_FULL, "disk", "is full.", warn=True).is_blocking
+    assert not finding(Code.CLOCK_OFFSET, "host", "has no time.", warn=True).is_blocking
+
+
+def test_only_a_blocker_can_cost_a_loss() -> None:
+    blockers = {code for code in Code if code.severity is Severity.BLOCKER}
+    assert {code for code in Code if code.text.cost.is_loss} <= blockers
+    lowered = {code: code.text.warning_cost for code in Code if code.text.warning_cost}
+    assert lowered.keys() <= blockers
+    assert [code for code, cost in lowered.items() if cost.is_loss] == []
+
+
+def test_no_way_to_create_a_finding_lowers_a_blocker_without_a_warning_cost() -> None:
+    for code in (code for code in Code if code.severity is Severity.BLOCKER):
+        blocker, given = finding(code, "a", "b"), {"code": code, "subject": "a", "message": "b"}
+        lowered = [
+            finding(code, "a", "b", warn=True),
+            finding(code, "a", "b", resolved=True),
+            blocker.as_warning(),
+            Finding(**given, remedy="c", severity=Severity.WARNING),
+            Obstacle(**given, severity=Severity.WARNING),
+            Obstacle(**given, remedy="", resolution="restart"),
+        ]
+        assert {each.is_blocking for each in lowered} == {code.text.warning_cost is None}
+        assert not blocker.as_warning(is_incident=True).is_blocking
+
+
+def test_stored_warning_stays_a_warning_after_its_code_became_a_blocker() -> None:
+    stored = json.loads(msgspec.json.encode(finding(Code.SINGLE_ETCD_ENDPOINT, "a", "b")))
+    loaded = msgspec.convert(stored | {"severity": "warning"}, Finding)
+    assert (loaded.severity, loaded.without_details().severity) == (Severity.WARNING,) * 2
+
+
+def test_scan_can_lower_the_finding_of_every_lint_rule() -> None:
+    """It does that for stale evidence, which must not block a plan."""
+    assert [rule for rule in LINT_RULES if not CODES[rule].may_be_lowered] == []
 
 
 def test_only_workload_findings_whose_risk_an_owner_can_accept_are_waivable() -> None:

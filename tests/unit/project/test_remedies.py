@@ -177,6 +177,32 @@ def test_no_finding_is_more_severe_than_its_catalog_entry() -> None:
     assert [code for code, severity in literal if severity.rank < code.severity.rank] == []
 
 
+def test_every_blocker_that_a_check_lowers_has_a_warning_cost() -> None:
+    """Without one, it would stay a blocker and refuse a plan needlessly."""
+    lowered = {
+        code
+        for code, given in finding_calls()
+        if given.keys() & {"warn", "resolved"}
+        or ("severity" in given and ast.unparse(given["severity"]) != "Severity.BLOCKER")
+    }
+    assert len(lowered) > 40
+    assert sorted(code.name for code in lowered if not code.may_be_lowered) == []
+
+
+def test_no_module_changes_the_severity_of_a_copy() -> None:
+    """That would bypass the catalog's costs. A lint finding gets its code only in a plan."""
+    files = {
+        str(path)
+        for path, tree in TREES.items()
+        for call in ast.walk(tree)
+        if isinstance(call, ast.Call)
+        and any(keyword.arg == "severity" for keyword in call.keywords)
+        and ast.unparse(call.func).endswith("replace")
+    }
+    lint = ("check/scan/", "check/adapters/manifests/")
+    assert {f for f in files if not f.startswith(lint)} == {"core/model/findings/__init__.py"}
+
+
 def test_catalog_names_a_command_if_a_specific_remedy_does() -> None:
     advised = {
         code

@@ -27,7 +27,7 @@ from pawl.core.model.actions import BackupEtcd, CheckRollbackReadiness, RepairCo
 from pawl.core.model.errors import PawlError
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Code, Finding, Location, Severity, Subject, finding
+from pawl.core.model.findings import Code, Finding, Location, Subject, finding
 from pawl.core.model.plan import Plan, SkippedCheck, Step
 from pawl.core.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.core.model.version import Version
@@ -105,8 +105,7 @@ async def with_readiness(
         reason = "a repair does not wait for it"
         # The approval of the repair accepts what is unknown, but not what is known to be harmful.
         found = [
-            replace(f, severity=Severity.WARNING) if f.code == Code.READINESS_UNREAD else f
-            for f in found
+            f.as_warning(is_incident=True) if f.code == Code.READINESS_UNREAD else f for f in found
         ]
     elif api_problem:
         reason = api_problem

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from pawl.core.model.facts.cluster import ClusterState, Host
-from pawl.core.model.findings import Code, Finding, Severity, Trait
+from pawl.core.model.findings import Code, Finding, Trait
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.config import Config
 from pawl.core.preflight import checks
@@ -37,18 +37,15 @@ def incident_findings(plan: Plan, state: ClusterState, config: Config) -> Iterat
             continue  # The plan does not restart that component, or the problem is harmless.
         if found.code == Code.DISK_FULL:
             message = f"{found.message} {_STOPS_AT_FULL_DISK}"
-            yield (
-                found
-                if is_finalized
-                else replace(found, severity=Severity.WARNING, message=message)
-            )
+            warning = replace(found, message=message).as_warning(is_incident=True)
+            yield found if is_finalized else warning
         elif prevents_restart and is_finalized:
             # The operator may prefer that risk to the new version, so a waiver must be possible.
             yield (
                 found if found.has(Trait.WAIVABLE) else replace(found, code=Code.WOULD_NOT_RESTART)
             )
         else:
-            yield replace(found, severity=Severity.WARNING) if found.is_blocking else found
+            yield found.as_warning(is_incident=True)
 
 
 def _visible_part(host: Host, is_changed: bool) -> Host:

@@ -4,7 +4,7 @@
 """
 
 import msgspec
-from msgspec.structs import force_setattr
+from msgspec.structs import force_setattr, replace
 
 from pawl.core.model.findings.catalog import Code
 from pawl.core.model.findings.entry import Severity, Trait
@@ -99,7 +99,11 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
 
     def __post_init__(self) -> None:
         """Escape control characters in the finding's text fields, because they contain untrusted
-        names and text from cluster objects."""
+        names and text from cluster objects. Keep a loss from being reported as a mere warning."""
+        # A copy or a stored finding has a plain string, and keeps its severity.
+        is_lowered = self.severity is not Severity.BLOCKER
+        if is_lowered and isinstance(self.code, Code) and not self.code.may_be_lowered:
+            force_setattr(self, "severity", Severity.BLOCKER)
         for name in ("subject", "message", "remedy", "where"):
             force_setattr(self, name, single_line(getattr(self, name)))
         if self.brief:
@@ -123,6 +127,16 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
         """Return the finding's severity, lowered by one level if the finding is waived. This
         severity determines the command's exit code."""
         return self.severity.lowered if self.waived else self.severity
+
+    def as_warning(self, *, is_incident: bool = False) -> Finding:
+        """Return a blocker as a warning, if the catalog allows that.
+
+        A rollback or a repair may end an outage, so with `is_incident`, any blocker is lowered.
+        """
+        if not self.is_blocking:
+            return self
+        code = self.code if is_incident else Code(self.code)  # type: ignore[call-arg]
+        return replace(self, code=code, severity=Severity.WARNING)
 
     def without_details(self) -> Finding:
         """Return the finding as a plan stores it, without the fields that a subclass adds."""
@@ -148,7 +162,8 @@ def finding(
     where: Location | str = "",
 ) -> Finding:
     """Create a finding with the severity and, by default, the remedy from the catalog. `warn`
-    lowers a blocker to a warning. `resolved` lowers it to info, because the plan fixes it."""
+    lowers a blocker to a warning. `resolved` lowers it to info, because the plan fixes it. Both
+    need a `warning_cost` in the catalog."""
     severity = Severity.WARNING if warn else code.severity
     return Finding(
         code=code,

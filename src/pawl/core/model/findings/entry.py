@@ -4,8 +4,10 @@ import enum
 import functools
 import re
 from pathlib import Path
-from typing import NamedTuple, Self
+from typing import Self
 lazy import tomllib
+
+import msgspec
 
 
 class Severity(enum.StrEnum):
@@ -65,7 +67,7 @@ class Trait(enum.Enum):
 
 
 class Cost(enum.StrEnum):
-    """The worst result of a run that continues despite a finding."""
+    """The worst result that a run causes if it continues despite a finding."""
 
     DATA = "data"
     """Data is lost."""
@@ -87,14 +89,15 @@ class Cost(enum.StrEnum):
         return self in (Cost.DATA, Cost.PROTECTION, Cost.OUTAGE)
 
 
-class Text(NamedTuple):
+class Text(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A finding's table in `texts/`, as Markdown. Run `make pages` after a change.
 
     Attributes:
         title: The heading in docs/reference/findings.md.
         remedy: How to fix the cause. pawl prints it, unless the check has a more specific one.
-        cost: The `Cost` of accepting the finding at its highest severity.
-        warning_cost: The `Cost` in the cases in which a check lowers a blocker to a warning.
+        cost: The cost of accepting the finding at its highest severity.
+        warning_cost: The cost in the cases in which a check lowers a blocker. Without it, the
+            blocker cannot be lowered.
         short_remedy: Printed instead of a remedy that is written for the reference page.
         description: If the severity varies, it starts with the conditions in italics.
         harm: What the finding prevents. Required for a blocker.
@@ -102,8 +105,8 @@ class Text(NamedTuple):
 
     title: str
     remedy: str
-    cost: str = ""
-    warning_cost: str = ""
+    cost: Cost
+    warning_cost: Cost | None = None
     short_remedy: str = ""
     description: str = ""
     harm: str = ""
@@ -115,7 +118,7 @@ def texts() -> dict[str, Text]:
     tables: dict[str, dict[str, str]] = {}
     for file in Path(__file__).with_name("texts").glob("*.toml"):
         tables |= tomllib.loads(file.read_text())
-    return {name: Text(**table) for name, table in tables.items()}
+    return msgspec.convert(tables, dict[str, Text])
 
 
 class Entry(enum.StrEnum):
@@ -139,6 +142,12 @@ class Entry(enum.StrEnum):
     @property
     def text(self) -> Text:
         return texts()[self.name]
+
+    @property
+    def may_be_lowered(self) -> bool:
+        """Whether the finding can be less than a blocker, because accepting it is then no loss."""
+        cost = self.text.warning_cost if self.severity is Severity.BLOCKER else self.text.cost
+        return cost is not None and not cost.is_loss
 
     @property
     def remedy(self) -> str:

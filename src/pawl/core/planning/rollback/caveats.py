@@ -2,12 +2,10 @@
 
 from collections.abc import Iterator
 
-from msgspec.structs import replace
-
 from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.facts.add_ons import KUBE_PROXY, attempted_release, release_of
 from pawl.core.model.facts.cluster import ClusterState
-from pawl.core.model.findings import Code, Finding, Severity, Subject, finding
+from pawl.core.model.findings import Code, Finding, Subject, finding
 from pawl.core.model.plan import Origin
 from pawl.core.model.settings.layout import CONTAINERD
 from pawl.core.model.version import Version
@@ -111,5 +109,4 @@ def _drain_warnings(draft: Draft) -> Iterator[Finding]:
     )
     for obstacle in draft.moves.obstacles if draft.moves else ():
         if stops_pods or obstacle.code != Code.POD_CAN_RETURN:
-            found = obstacle.without_details()
-            yield replace(found, severity=Severity.WARNING) if found.is_blocking else found
+            yield obstacle.without_details().as_warning(is_incident=True)
