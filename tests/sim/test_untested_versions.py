@@ -84,7 +84,7 @@ async def test_other_release_data_matters_only_if_the_plans_differ() -> None:
     assert upgrade_plan.data_version == data_version()
     other = replace(upgrade_plan, data_version=upgrade_plan.data_version + 1)
     rows = tuple(replace(b, files=dict.fromkeys(b.files, "0" * 64)) for b in upgrade_plan.binaries)
-    with pytest.raises(Refused, match=r"(?s)PAWL-P006.*PAWL-K010"):
+    with pytest.raises(Refused, match=r"(?s)PAWL-P006.*made with release data"):
         await run_elsewhere(cluster, replace(other, binaries=rows).with_digest())
     assert cluster.world.changes == []
     await run_elsewhere(cluster, other.with_digest())

@@ -104,8 +104,8 @@ def _data_mismatch(plan: Plan) -> list[str]:
     if plan.data_version in (0, data_version()):
         return []
     return [
-        f"{Code.OTHER_RELEASE_DATA} The plan was made with release data {plan.data_version}, and "
-        f"this machine has {data_version()}. Install the same version of pawl on both machines."
+        f"The plan was made with release data {plan.data_version}, and this machine has "
+        f"{data_version()}. Install the same version of pawl on both machines."
     ]
 
 

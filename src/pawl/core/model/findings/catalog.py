@@ -52,6 +52,7 @@ RETIRED = frozenset(
         "PAWL-H042",
         "PAWL-H043",
         "PAWL-K009",
+        "PAWL-K010",
         "PAWL-N002",
         "PAWL-N003",
         "PAWL-N004",
@@ -280,7 +281,6 @@ class Code(Entry):
     ADVISORY_NOTE = "PAWL-K006", INFO, Trait.WAIVABLE
     TARGET_UNTESTED = "PAWL-K007", WARNING, Trait.WAIVABLE
     RELEASE_DATA_OLD = "PAWL-K008", WARNING, Trait.WAIVABLE
-    OTHER_RELEASE_DATA = "PAWL-K010", WARNING, Trait.WAIVABLE
     KNOWN_PROBLEM = "PAWL-K011", WARNING, Trait.WAIVABLE, Trait.ROLLBACK_EFFECT
     # Add-ons and API clients
     INVENTORY_UNREAD = "PAWL-A000", BLOCKER, Trait.WAIVABLE, Trait.UNREAD
