@@ -39,13 +39,6 @@ FINDINGS = (
         severity=Severity.WARNING,
     ).without_details(),
     finding(
-        Code.LOCAL_DATA,
-        REDIS,
-        "stores data in an emptyDir, which is lost when the pod is evicted.",
-        "Check that the data can be recreated, or use a persistent volume.",
-        warn=True,
-    ),
-    finding(
         Code.EVICTION_DOWNTIME,
         REDIS,
         "is down while its only Ready pod moves. Only a Deployment can start a replacement pod "
@@ -85,7 +78,7 @@ def test_plan_of_an_edited_cluster_fits_40_lines_of_80_columns() -> None:
     print(*lines, sep="\n")
     assert len([*lines, "Approve it with: pawl approve DIGEST"]) <= 40
     assert max(map(len, lines)) <= 80
-    assert re.findall(r"PAWL-(\w+)", text) == ["H017", "W106", "W113", "K011"]
+    assert re.findall(r"PAWL-(\w+)", text) == ["H017", "W113", "K011"]
     assert re.fullmatch(
         r"Add --details to see \d+ steps and 4 findings that need no action.", lines[-1]
     )
