@@ -291,7 +291,7 @@ def test_drain_blockers_are_found(cluster: ScanEnvironment) -> None:
         ("PAWL-W101", "live/default/PodDisruptionBudget/zero"),
         ("PAWL-W117", "live/default/Deployment/pending"),
         ("PAWL-W109", "live/webhook/guard/guard.example.com"),
-        ("PAWL-W102", "live/default/Deployment/pair"),
+        ("PAWL-W101", "live/default/Deployment/pair"),
     }
     # The ConfigMap was only just deleted, so it is not stuck yet.
     assert "finalizer-stuck" not in {f["rule"] for f in report["findings"]}

@@ -108,9 +108,10 @@ async def test_unfinished_run_is_aborted_and_planned_again_as_advised() -> None:
     assert drill.world.kubeadm_config == NEW
 
 
+@pytest.mark.parametrize("release", ["0.5.0", "0.6.0"])
 @virtual
-async def test_unfinished_run_of_the_format_without_a_kind_is_resumed() -> None:
-    drill, run = load_run("0.5.0", "unfinished")
+async def test_unfinished_run_of_a_compatible_format_is_resumed(release: str) -> None:
+    drill, run = load_run(release, "unfinished")
     with closing(SqliteJournal(drill.workstation() / "state/journal.db")) as journal:
         plan = journal.plan(*journal.plans())
     approvals = " ".join(step.approval for step in plan.steps)

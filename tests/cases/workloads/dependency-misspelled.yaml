@@ -1,5 +1,5 @@
 # The dependency refers to a workload that does not exist.
-# expect: W116 warning
+# expect: W123 warning
 # expect: method web evict
 ---
 apiVersion: apps/v1

@@ -1,5 +1,4 @@
 # The Job has no deadline, so its duration is unknown.
-# expect: W108 wait
 # expect: W118 warning
 # expect: method batch wait
 ---

@@ -1,7 +1,6 @@
 # One Job pod makes the disruption controller fail for all pods that the PDB selects.
 # expect: W101 forever restart
 # expect: W101 forever wait
-# expect: W108 wait
 # expect: method web restart
 # expect: method batch wait
 ---

@@ -1,6 +1,5 @@
 # A Job has no scale subresource, so its PDB blocks evictions. pawl waits for the Job instead.
 # expect: W101 forever wait
-# expect: W108 wait
 # expect: method batch wait
 ---
 apiVersion: batch/v1

@@ -1,5 +1,5 @@
 # Two PDBs select the same pod, so the Eviction API returns 500 (kubernetes#75957).
-# expect: W102 forever restart
+# expect: W101 forever restart
 # expect: method web restart
 ---
 apiVersion: apps/v1

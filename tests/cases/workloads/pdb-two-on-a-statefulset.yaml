@@ -1,5 +1,5 @@
 # Two PDBs select the same pod, and a StatefulSet cannot surge.
-# expect: W102 forever blocker
+# expect: W101 forever blocker
 # expect: method db evict
 ---
 apiVersion: apps/v1

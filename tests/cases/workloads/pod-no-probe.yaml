@@ -1,5 +1,4 @@
-# Without a readiness probe, pawl cannot determine when the pod is ready for traffic.
-# expect: W119 info
+# A Deployment without a readiness probe is restarted too.
 # expect: method web restart
 ---
 apiVersion: apps/v1

@@ -112,7 +112,7 @@ def test_scan_can_lower_the_finding_of_every_lint_rule() -> None:
 def test_only_workload_findings_whose_risk_an_owner_can_accept_are_waivable() -> None:
     waivable = Code.having(Trait.WAIVABLE)
     numbers = sorted(int(code[-3:]) for code in waivable & Code.having(Trait.WORKLOAD))
-    assert numbers == [0, 105, 106, 110, 111, 117, 126, 127, 128, 129, 130]
+    assert numbers == [0, 105, 106, 109, 110, 111, 117, 122, 126, 127, 128, 129, 130]
     assert Code.having(Trait.LOSES_DATA) <= waivable
 
 

@@ -11,7 +11,7 @@ from pawl.core.model.outages import Regression
 from pawl.core.steps.applications import pause_for
 from pawl.core.steps.patience import CHECK_INTERVAL_SECONDS, TRANSIENT_SECONDS
 
-_CODES = (Code.PDB_NEVER_ALLOWS, Code.PDB_OVERLAP, Code.PDB_EXHAUSTED, Code.EVICTION_DENIED)
+_CODES = (Code.PDB_NEVER_ALLOWS, Code.PDB_EXHAUSTED, Code.EVICTION_DENIED)
 
 
 async def tested_forecast(ctx: Context, facts: Workloads, state: ClusterState) -> DrainForecast:

@@ -171,7 +171,7 @@ async def test_closed_pdb_blocks_unless_an_operator_manages_it(
         (NODES[:1], webhook({"operations": ["UPDATE"]}), ["warning"]),
         (NODES[:1], webhook({"resources": ["pods/eviction"]}), ["warning"]),
         (NODES[:1], webhook({"resources": ["*"], "scope": "Cluster"}), ["warning"]),
-        (NODES[:1], webhook(matchConditions=[{"name": "c", "expression": "false"}]), ["warning"]),
+        (NODES[:1], webhook(matchConditions=[{"name": "c", "expression": "false"}]), ["blocker"]),
         (NODES[:1], webhook(failurePolicy="Ignore"), []),
         (NODES[:2], webhook(), []),
     ],
@@ -245,15 +245,17 @@ async def test_host_path_blocks_in_place_only_if_it_can_hold_data(
     assert severities(found.plan, "PAWL-W106") == expected
 
 
-@pytest.mark.parametrize(("ordinal", "code"), [(0, "PAWL-W122"), (2, "PAWL-W117")])
-async def test_broken_stateful_set_warns_if_later_pods_cannot_restart(
-    tmp_path: Path, ordinal: int, code: str
+@pytest.mark.parametrize(
+    ("ordinal", "found_as"), [(0, "PAWL-W122 blocker"), (2, "PAWL-W117 warning")]
+)
+async def test_broken_stateful_set_blocks_if_later_pods_cannot_restart(
+    tmp_path: Path, ordinal: int, found_as: str
 ) -> None:
     controller, *members = stateful_set(NODES)
     controller["status"]["readyReplicas"] = 2
     members[ordinal] = pods("StatefulSet", NODES, ready=False)[ordinal]
     found = await verdicts(tmp_path, [controller, *members])
-    assert [(f.code, f.severity) for f in found.plan] == [(code, "warning")]
+    assert [f"{f.code} {f.severity}" for f in found.plan] == [found_as]
 
 
 def deployment(strategy: str) -> list[Object]:
@@ -357,7 +359,7 @@ async def test_webhook_without_backend_blocks_only_requests_that_the_run_needs(
     [
         ([{"minAvailable": 3}], "PAWL-W101"),
         ([{"minAvailable": "100%"}], "PAWL-W101"),
-        ([{"maxUnavailable": 1}] * 2, "PAWL-W102"),
+        ([{"maxUnavailable": 1}] * 2, "PAWL-W101"),
     ],
 )
 async def test_pdb_is_evaluated_before_it_has_a_status(

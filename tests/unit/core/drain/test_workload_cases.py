@@ -24,7 +24,7 @@ def test_catalog_covers_every_permanent_blocker() -> None:
     lines = [line for case in CASES for line in case.lines("expect")]
     assert len(CASES) >= 30
     assert {line.split()[0] for line in lines if "forever" in line} >= {
-        "W101", "W102", "W103", "W104", "W105", "W106", "W107", "W109", "W110",
+        "W101", "W103", "W104", "W105", "W106", "W107", "W109", "W110",
     }  # fmt: skip
 
 

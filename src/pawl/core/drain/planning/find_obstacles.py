@@ -164,7 +164,7 @@ def overlapping_pdb_obstacles(
         pdbs = constraints.budgets.by_pod.get(p.key, ())
         if len(pdbs) > 1:
             yield Obstacle(
-                code=Code.PDB_OVERLAP,
+                code=Code.PDB_NEVER_ALLOWS,
                 workload=p.owner,
                 blocks_forever=True,
                 message=f"has pods that {len(pdbs)} PodDisruptionBudgets select "
@@ -331,7 +331,7 @@ def start_order_obstacles(
             code=Code.STATEFULSET_STUCK,
             workload=controller.key,
             message=f"starts its pods in order, and pod {first.name} is not Ready. An evicted pod "
-            "with a higher ordinal is not recreated until that changes, and the run then pauses.",
+            "with a higher ordinal would stay down until that changes.",
             remedy=f"Fix pod {first.key} before the upgrade.",
         )
 

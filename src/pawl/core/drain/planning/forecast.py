@@ -42,7 +42,7 @@ from pawl.core.model.downtime import AnnouncedDowntime
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
 from pawl.core.model.facts.markers import CORDON, is_cordoned_by_pawl
-from pawl.core.model.findings import Code, Severity, Subject, Trait
+from pawl.core.model.findings import Code, Severity, Subject
 from pawl.core.model.kube.facts import ZONE, Workloads
 from pawl.core.model.planned_change import PlannedChange
 from pawl.core.model.settings.hooks import HookConfig
@@ -238,6 +238,9 @@ def _forecast(
     moving = [w for w in move_plan.workloads if w.moving]
     unhealthy: dict[str, tuple[str, ...]] = {}
     others = []
+    # An unfinished drain degrades workloads, until the run uncordons its node.
+    is_draining = any(map(is_cordoned_by_pawl, state.nodes))
+    waiting = {pod.owner for pod in facts.pods if is_draining and not pod.node}
     for o in _relevant_obstacles(move_plan):
         if o.code == Code.WORKLOAD_DEGRADED:
             backends = move_plan.graph.backends
@@ -247,7 +250,7 @@ def _forecast(
             remedy = "Fix the pods, or relax the PDB for the upgrade."
             blocker = {"resolution": "", "severity": Severity.BLOCKER, "remedy": remedy}
             others.append(msgspec.structs.replace(o, **blocker))
-        else:
+        elif o.code != Code.STATEFULSET_STUCK or o.workload not in waiting:
             others.append(o)
     bound = {o.workload: o.nodes for o in others if o.code == Code.NODE_BOUND_POD}
     services = list(single_endpoint_obstacles(facts, set(nodes), moving, bound))
@@ -255,7 +258,7 @@ def _forecast(
     if replaced:
         others += _zone_obstacles(facts, state, nodes, moving)
     others += denied_evictions(facts, move_plan)
-    if not any(map(is_cordoned_by_pawl, state.nodes)):  # An unfinished drain degrades workloads.
+    if not is_draining:
         others += stalled_operators(facts, move_plan)
     stationary = find_stationary(facts)
     local = [each for each in stationary if each.needs_local_endpoint]
@@ -374,7 +377,7 @@ def _relevant_obstacles(move_plan: MovePlan) -> Iterator[Obstacle]:
             Code.WEBHOOK_NOT_REDUNDANT,
             Code.WORKLOAD_DEGRADED,
         )
-        if is_general or (o.workload in moving and not o.has(Trait.ADVICE)):
+        if is_general or o.workload in moving:
             yield o
 
 

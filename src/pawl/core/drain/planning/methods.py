@@ -129,18 +129,10 @@ def choose_method(
     if choice not in ("evict", method):
         obstacles.append(
             Obstacle(
-                code=Code.MOVE_METHOD_UNUSABLE,
+                code=Code.ANNOTATION_UNUSABLE,
                 workload=controller.key,
                 message=f"has the annotation {MOVE_ANNOTATION}: {choice}, which pawl cannot apply. "
                 + (blocker if choice == "restart" else "The valid values are restart and evict."),
-            )
-        )
-    if restarts and not controller.shape.has_readiness_probe and not controller.shape.gates:
-        obstacles.append(
-            Obstacle(
-                code=Code.NO_READINESS_PROBE,
-                workload=controller.key,
-                message="has no readiness probe: a new pod counts as Ready as soon as it runs.",
             )
         )
     return MethodChoice(
@@ -248,17 +240,6 @@ def _job(
                 )
             )
     running = not all(p.waiting for p in moving)  # otherwise PAWL-W117 reports the Job
-    if running and not controller.ignores_disruption:
-        fatal = controller.backoff_limit == 0
-        obstacles.append(
-            Obstacle(
-                code=Code.JOB_FAILURE,
-                workload=controller.key,
-                message="counts an eviction as a pod failure"
-                + (" and allows no failures (backoffLimit: 0)." if fatal else "."),
-                resolution="wait",
-            )
-        )
     if running and controller.deadline is None and not controller.suspended:
         obstacles.append(
             Obstacle(

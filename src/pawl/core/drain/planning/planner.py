@@ -142,7 +142,7 @@ def _plan(
     obstacles += moved_data_obstacles(scope, constraints)
     obstacles += local_data_obstacles(scope.facts, scope.scenario.deleted)
     obstacles += health_obstacles(scope.facts.storage if scope.scenario.old else ())
-    obstacles += webhook_obstacles(scope)
+    obstacles += webhook_obstacles(scope, {o.workload for o in obstacles if o.downtime})
     obstacles += [
         *_degraded(scope, decisions),
         *_unknown_dependencies(scope.graph.annotation_errors),
@@ -212,10 +212,10 @@ def _is_control_plane_mirror(pod: Pod) -> bool:
 def _unknown_dependencies(annotations: Iterable[tuple[str, str]]) -> Iterable[Obstacle]:
     for workload, message in annotations:
         yield Obstacle(
-            code=Code.DEPENDENCY_UNKNOWN,
-            subject=workload,
-            about=Subject.of_workload(workload),
+            code=Code.ANNOTATION_UNUSABLE,
+            workload=workload,
             message=message,
+            remedy="Correct the annotation. Its format is namespace/Kind/name.",
         )
 
 

@@ -4,7 +4,7 @@ See https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission
 "Matching requests".
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.drain.planning.scope import MoveScope
@@ -45,15 +45,16 @@ def rejected_pods(facts: Workloads) -> Iterator[tuple[Pod, AdmissionWebhook]]:
             yield from ((pod, hook) for pod in facts.pods if _selects(hook, pod, facts))
 
 
-def webhook_obstacles(scope: MoveScope) -> Iterator[Obstacle]:
-    """Yield an obstacle for each webhook whose backend is down, or runs only on a drained node."""
+def webhook_obstacles(scope: MoveScope, going_down: Collection[str]) -> Iterator[Obstacle]:
+    """Yield an obstacle for each webhook whose backend is down, or runs only on a drained node.
+    `going_down` are the workloads with announced downtime."""
     warned: set[str] = set()
     for hook, pods in _backends(scope.facts):
         ready = [p for p in pods if p.ready and not p.terminating]
         if not ready:
             yield _unavailable(hook, pods[0].owner if pods else "", scope)
         elif len({p.node for p in ready}) == 1 and ready[0].node in scope.wave_of:
-            obstacle = _single_node(hook, ready, scope)
+            obstacle = _single_node(hook, ready, scope, ready[0].owner in going_down)
             if obstacle.blocks_forever or hook.service not in warned:
                 yield obstacle
             warned.add(hook.service)  # An operator often serves many webhooks.
@@ -83,16 +84,18 @@ def _unavailable(hook: AdmissionWebhook, workload: str, scope: MoveScope) -> Obs
     )
 
 
-def _single_node(hook: AdmissionWebhook, pods: Sequence[Pod], scope: MoveScope) -> Obstacle:
+def _single_node(
+    hook: AdmissionWebhook, pods: Sequence[Pod], scope: MoveScope, goes_down: bool
+) -> Obstacle:
     """Return the obstacle for a backend on one drained node. It is a blocker if the webhook would
     reject the backend's own replacement pods.
 
-    pawl does not evaluate CEL. A webhook with matchConditions may exempt its own pods, so it never
-    counts as a proven deadlock.
+    pawl does not evaluate CEL. A webhook with matchConditions may exempt its own pods, so it blocks
+    only if the drain takes the backend down.
     """
     stays = any(p.mirror or scope.controllers[p.owner].kind == "DaemonSet" for p in pods)
     matches = hook.pods and all(_selects(hook, p, scope.facts) for p in pods)
-    if matches and not stays and not hook.conditional:
+    if matches and not stays and (goes_down or not hook.conditional):
         return Obstacle(
             code=Code.WEBHOOK_NOT_REDUNDANT,
             about=Subject("webhook", hook.name),

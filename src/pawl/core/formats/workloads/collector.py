@@ -258,7 +258,6 @@ class WorkloadCollector:
         strategy = spec.strategy or spec.update_strategy or o.StrategyPart()
         rolling = strategy.rolling_update or strategy.canary or o.RollingPart()
         pod, owner = spec.template, meta.controller
-        rules = (spec.pod_failure_policy.rules if spec.pod_failure_policy else None) or ()
         if kind in ("Job", "CronJob"):
             replicas = 1 if spec.parallelism is None else spec.parallelism
         elif kind == "DaemonSet":
@@ -289,12 +288,6 @@ class WorkloadCollector:
             paused=spec.paused,
             suspended=suspended or spec.suspend or (kind == "Job" and status.is_finished),
             owner=f"{owner.kind}/{owner.name}" if owner else "",
-            backoff_limit=6 if spec.backoff_limit is None else spec.backoff_limit,
-            ignores_disruption=any(
-                r.action == "Ignore"
-                and any(c.type == "DisruptionTarget" for c in r.on_pod_conditions or ())
-                for r in rules
-            ),
             deadline=spec.active_deadline_seconds,
         )  # fmt: skip
         self._controllers[controller.key] = controller

@@ -35,15 +35,6 @@ class StrategyPart(ApiStruct, frozen=True, kw_only=True):
     canary: RollingPart | None = None
 
 
-class FailureRulePart(ApiStruct, frozen=True, kw_only=True):
-    action: str = ""
-    on_pod_conditions: tuple[ConditionPart, ...] | None = None
-
-
-class FailurePolicyPart(ApiStruct, frozen=True, kw_only=True):
-    rules: tuple[FailureRulePart, ...] | None = None
-
-
 class ControllerSpecPart(ApiStruct, frozen=True, kw_only=True):
     """The combined spec fields of Deployment, StatefulSet, DaemonSet, Job, Rollout and
     ReplicaSet."""
@@ -59,9 +50,7 @@ class ControllerSpecPart(ApiStruct, frozen=True, kw_only=True):
     paused: bool = False
     suspend: bool = False
     parallelism: int | None = None
-    backoff_limit: int | None = None
     active_deadline_seconds: float | None = None
-    pod_failure_policy: FailurePolicyPart | None = None
 
 
 class ControllerStatusPart(ApiStruct, frozen=True, kw_only=True):

@@ -279,8 +279,6 @@ class Controller(FrozenStruct, frozen=True, kw_only=True):
     paused: bool = False
     suspended: bool = False
     owner: str = ""
-    backoff_limit: int = 6
-    ignores_disruption: bool = False
     deadline: float | None = None
     restart_denial: str | None = None
     elects_leader: bool = False

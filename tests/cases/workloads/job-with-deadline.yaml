@@ -1,6 +1,4 @@
-# With backoffLimit: 0, an eviction would fail the Job, so pawl waits for it.
-# expect: W108 wait
-# expect: W118 warning
+# pawl waits for a Job with a deadline, and reports nothing.
 # expect: method batch wait
 ---
 apiVersion: batch/v1
@@ -8,7 +6,8 @@ kind: Job
 metadata: {name: batch, namespace: shop}
 spec:
   parallelism: 2
-  backoffLimit: 0
+  activeDeadlineSeconds: 600
+  podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget}]}]}
   template:
     metadata: {labels: {app: batch}}
     spec:
