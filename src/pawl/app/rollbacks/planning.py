@@ -17,6 +17,7 @@ from pawl.app.rollbacks.charts import with_rendered_charts
 from pawl.app.rollbacks.history import journal_run
 from pawl.app.rollbacks.readiness import with_readiness
 from pawl.app.rollbacks.restarts import with_forced_restarts
+from pawl.core.drain.execution.empty_dirs import with_empty_dir_sizes
 from pawl.core.drain.planning.forecast import DrainForecast, forecast_drains
 from pawl.core.engine import plan_records, timing_records
 from pawl.core.engine.checksums import with_rollback_checksums
@@ -175,6 +176,7 @@ async def _forecast_drains(cluster: Cluster, plan: Plan, state: ClusterState) ->
         facts = await with_restart_checks(cluster.kube, await cluster.workloads.read(), nodes)
     except Unreachable as error:  # Each drain reads the workloads again.
         return DrainForecast(unread=(Unread(source="workloads", why=str(error)),))
+    facts = await with_empty_dir_sizes(cluster.workloads, facts, nodes)
     runtime = max(step.action.maintenance.containerd for step in plan.steps)
     target = replace(plan.target, containerd=runtime, nodes=nodes)
     timeout = cluster.config.policy.timeouts.eviction
