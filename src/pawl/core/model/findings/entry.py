@@ -58,8 +58,6 @@ class Trait(enum.Enum):
     """It depends on current readiness or capacity, so a drain waits instead of pausing the run."""
     STORAGE = enum.auto()
     """It concerns the volumes of a pod, which are checked again before each eviction."""
-    ADVICE = enum.auto()
-    """It does not affect a plan, so only `pawl check workloads` reports it."""
     INVENTORY = enum.auto()
     """`pawl check inventory` reports it."""
     API_CLIENT = enum.auto()
