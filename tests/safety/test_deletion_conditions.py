@@ -219,6 +219,38 @@ async def test_control_plane_machine_is_deleted_only_if_the_api_and_etcd_survive
         assert await can_delete(ctx, [drained, *changes], **record) == expected
 
 
+def flags_on(host: str, *flags: str) -> Edit:
+    return edit(edits.installed, host, "kube-apiserver", flags=flags)
+
+
+OLD_ONE = edit(edits.machines, "control-plane", ["cp-1"], outdated=True)
+LACKING = [OLD_ONE, flags_on("cp-1", "--a"), flags_on("cp-2", "--a"), flags_on("cp-3", "--b")]
+USES_OLD = flags_on("cp-3", "--etcd-servers=https://198.18.2.1:2379")
+
+
+@pytest.mark.parametrize(
+    ("changes", "record", "expected"),
+    [
+        ([USES_OLD], {}, "pause"),
+        ([USES_OLD], {"discarding": True}, "pause"),
+        (LACKING, {}, "fail"),
+        (LACKING, {"discarding": True}, "holds"),
+        (LACKING, SURGE | {"successor": "cp-2"}, "holds"),
+        (LACKING, SURGE | {"successor": "cp-3"}, "fail"),
+        ([*LACKING, flags_on("cp-3")], {}, "unknown"),
+        ([*LACKING, edit(edits.machines, "control-plane", ["cp-3"], outdated=True)], {}, "holds"),
+        ([*LACKING, unready(3), edit(edits.api_server, "cp-1", ready=False)], {}, "holds"),
+    ],
+)
+@virtual
+async def test_machine_is_kept_while_the_cluster_needs_its_address_or_flags(
+    changes: list[Edit], record: dict[str, Any], expected: str
+) -> None:
+    drained = edit(edits.balancer, "cp-1", admin="drain")
+    async with replacing("control-plane", "cp-1") as ctx:
+        assert await can_delete(ctx, [drained, *changes], **record) == expected
+
+
 @virtual
 async def test_every_control_plane_group_must_be_readable() -> None:
     async with replacing("control-plane", "cp-1") as ctx:

@@ -267,6 +267,16 @@ async def test_machine_is_kept_if_the_cluster_changes_before_the_gate(
 
 
 @virtual
+async def test_machine_that_is_the_endpoint_is_kept() -> None:
+    async with repairing("control-plane") as (ctx, driver, action):
+        api = replace(ctx.ports.config.api, endpoint="https://198.18.2.1:6443")
+        use(ctx, config=replace(ctx.ports.config, api=api))
+        with pytest.raises(Interrupted, match="PAWL-G023"):
+            await repair_machine(action, ctx)
+        assert driver.deleted == []
+
+
+@virtual
 async def test_etcd_machine_is_kept_if_its_successor_could_not_read_the_data() -> None:
     async with repairing("etcd") as (ctx, driver, action):
         with pytest.raises(StepFailed, match="cluster version is already"):
@@ -374,7 +384,8 @@ async def test_node_of_the_deleted_machine_is_removed_once_the_api_is_back() -> 
         reused = Node(name=action.machine, host="cp-2", is_lost=True)
         nodes = (lost, reused, replace(lost, name="ip-3", instance_id="cp-3"))
         driver.afterward = [LAUNCHED, edit(replace, nodes=nodes)]
-        use(ctx, kube=SimpleNamespace(delete_node=delete_node), balancer=None)
+        vars(ctx.ports.kube)["delete_node"] = delete_node
+        use(ctx, balancer=None)
         assert "cp-2 of group control-plane runs 1.36.1" in await repair_machine(action, ctx)
     assert deleted == ["ip-1"]
 

@@ -93,7 +93,7 @@ class SimSession(CompatibleCluster):
         super().__init__(world)
         self.lock = lock
         self.process = PawlProcess(world, name)
-        self.config = config
+        self.config, world.endpoint = config, config.api.endpoint
         self.path = Path("/nowhere/pawl.yaml")
         self.journal = journal
         self.own_plans: set[str] = set()

@@ -145,6 +145,7 @@ def _copy_group(cluster: SimCluster, group: Group, state: ClusterState) -> None:
     for machine in members:
         host, node = world.hosts[machine.name], state.node_on(machine.name)
         host.up, host.group, host.machine_id = True, group.name, machine.id
+        host.flags.clear()  # The flags in the template are unknown, so a dry run compares none.
         running = machines.running_version(state, group.role, host.name)
         components |= {c.component for c in state.controllers if c.host == host.name}
         components |= {"kubelet"} if node else set()

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 
 from pawl.core.model.facts.etcd_flags import DOWNGRADE_FLAG, has_downgrade_flag
 from pawl.core.model.facts.groups import Group, GroupProblem, GroupRole, Machine
+from pawl.simulator import addresses
 from pawl.simulator.machine import BOOT_SECONDS, SimHost
 lazy from pawl.simulator.world import World
 
@@ -26,6 +27,7 @@ class SimGroup:
         can_plan: Whether Terraform can plan. Otherwise, the driver can only list the machines.
         has_capacity: Whether the provider can launch machines.
         installs: The version that a faulty template installs instead of `version`.
+        flags: The flags that the template gives the API server.
         revisions: The template revision of each machine, by host name.
         published: The revision of each earlier version. Publishing it again restores that revision.
     """
@@ -44,6 +46,7 @@ class SimGroup:
     has_capacity: bool = True
     installs: str = ""
     image_id: str = ""
+    flags: tuple[str, ...] = ()
     has_ssh: bool = False
     reports_disks: bool = True
     launches: int = 0
@@ -106,6 +109,8 @@ class SimGroup:
         )
         for component in self.components:
             host.install(component, self.installs or self.version)
+        if self.flags:
+            host.flags["kube-apiserver"] = self.flags
         if has_downgrade_flag(host.current.get("etcd", "")):  # The template follows PAWL-E012.
             host.flags["etcd"] = (DOWNGRADE_FLAG,)
         world.hosts[host.name], self.revisions[host.name] = host, self.revision
@@ -129,4 +134,6 @@ class SimGroup:
         self.size -= shrink
         if host.machine_id != name and not shrink:
             self._launch(world, host)
+        else:
+            addresses.lose(world, host.address)
         self.fill(world)

@@ -8,6 +8,7 @@ kubeadm-config, and only the kubelet has that of the template. A failed join is 
 from functools import partial
 
 from pawl.core.model.errors import Unreachable
+from pawl.core.model.facts.flags import with_defaults
 from pawl.core.model.settings.layout import CONTROL_PLANE, STATIC_PODS
 from pawl.core.model.version import Minor
 from pawl.core.release_data.store import default_release_data
@@ -76,5 +77,7 @@ def _promote(world: World, host: SimHost) -> None:
 
 def _start(world: World, host: SimHost) -> None:
     host.use_static_pods(tuple(c for c in STATIC_PODS if c in host.units))
+    extra = with_defaults(world.groups[host.group].flags, world.kubeadm_flags)
+    host.flags["kube-apiserver"] = with_defaults(extra, host.flags["kube-apiserver"])
     for component in host.current:
         world.start(host, component)

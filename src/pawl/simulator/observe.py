@@ -103,13 +103,16 @@ def observe_host(world: World, name: str, clock_offset: float) -> Host:
     host = world.hosts[name]
     if host.group:
         version = host.current.get("kube-apiserver", "")
-        pod = Installed(component="kube-apiserver", running_version=version, image_id=host.image_id)
+        given = host.flags.get("kube-apiserver", ())
+        pod = Installed(
+            component="kube-apiserver", running_version=version, image_id=host.image_id, flags=given
+        )
         crashing = tuple(  # The mirror pods of healthy controllers are not simulated.
             Installed(component=c, state="starting", restarts=unit.restarts)
             for c, unit in host.units.items()
             if c in CONTROL_PLANE[1:] and unit.restarts and not unit.up
         )
-        roles, installed = host.roles, (pod, *crashing) if host.image_id else crashing
+        roles, installed = host.roles, (pod, *crashing) if host.image_id or given else crashing
         if is_stacked(world, host):
             roles = ("control-plane", "etcd")
             if "etcd" in host.pods:

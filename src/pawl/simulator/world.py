@@ -28,7 +28,7 @@ from pawl.core.model.settings.layout import LayoutConfig
 from pawl.core.model.version import Minor
 from pawl.core.ports.lease import LeaseRecord
 from pawl.core.rules import skew
-from pawl.simulator import kubeadm_join, watchdog
+from pawl.simulator import addresses, kubeadm_join, watchdog
 from pawl.simulator.etcd import SimEtcd
 from pawl.simulator.group import SimGroup
 from pawl.simulator.health_check_balancer import HealthCheckBalancer, shutdown_seconds
@@ -98,6 +98,11 @@ class World:
     health_check_balancer: HealthCheckBalancer = field(default_factory=HealthCheckBalancer)
     """The model of a load balancer that pawl cannot drain."""
     groups: dict[str, SimGroup] = field(default_factory=dict)
+    endpoint: str = ""
+    """The URL at which clients reach the API."""
+    dns: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    lost_addresses: set[str] = field(default_factory=set)
+    """The addresses that have disappeared with their machines."""
     epoch_file: str = LayoutConfig().for_cluster("sim").epoch_file
     lease: LeaseRecord | None = None
     writes: int = 0
@@ -537,6 +542,7 @@ class World:
             and host not in self.unready
             and (not self.etcd.members or self.etcd.has_quorum())
             and ("etcd" not in found.pods or self.runs(host, "etcd"))
+            and addresses.has_etcd_server(self, found)
         )
 
     def emulates(self, host: str) -> str:
@@ -548,7 +554,7 @@ class World:
         for host in servers:
             entry = self.balancer.get(host)
             out = self.has_balancer and (entry is None or entry.admin != "ready")
-            if self.api_ready(host) and not out:
+            if self.api_ready(host) and not out and addresses.has_endpoint(self):
                 return
         raise Unreachable("the API does not answer through the load balancer.")
 

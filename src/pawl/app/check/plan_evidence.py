@@ -112,6 +112,17 @@ class PreflightCollector:
             releases: Maps each intermediate minor version to the release whose binaries validate
                 the flags.
         """
+        result = await self._collect(state, target, releases)
+        has_machines = any(group.role == "control-plane" for group in state.groups)
+        if has_machines and state.kubeadm and result.evidence.kubeadm is None:
+            # It configures each new machine, whichever components the plan upgrades.
+            config = kubeadm_config.parse_config(await self.session.kube.kubeadm_config())
+            return PreflightResult(replace(result.evidence, kubeadm=config), result.complaints)
+        return result
+
+    async def _collect(
+        self, state: ClusterState, target: Target, releases: Mapping[str, str]
+    ) -> PreflightResult:
         if not target.kubernetes:
             moves = await self._forecast_drains(state, target)
             needs_hosts = target.containerd and "hosts" not in self.skipped_checks

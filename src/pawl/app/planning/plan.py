@@ -23,6 +23,7 @@ from pawl.app.planning.etcd_limits import require_no_etcd_users
 from pawl.app.planning.goal import Goal, resolve_target
 from pawl.app.planning.helm_charts import with_charts
 from pawl.app.planning.late_findings import with_findings
+from pawl.app.planning.machine_deletions import with_address_findings
 from pawl.app.planning.object_changes import with_object_changes
 from pawl.app.planning.observe import observe_with_retry
 from pawl.app.planning.passes import Lookups, PlanInputs, compute_plan
@@ -155,6 +156,7 @@ async def _plan_upgrade(
         templates=cluster.templates,
     )
     upgrade = await with_object_changes(cluster, await compute_plan(goal, inputs, lookups), state)
+    upgrade = await with_address_findings(cluster, upgrade, state)
     await require_no_etcd_users(cluster, upgrade, state)
     gaps = [await gap(upgrade, cluster, state) for gap in (_test_restore_gap, _network_check_gap)]
     return replace(

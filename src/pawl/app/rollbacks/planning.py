@@ -9,6 +9,7 @@ from pawl.app.cluster import Cluster
 from pawl.app.planning.etcd_limits import require_no_etcd_users
 from pawl.app.planning.inventory_changes import with_inventory_changes
 from pawl.app.planning.late_findings import with_findings
+from pawl.app.planning.machine_deletions import with_address_findings
 from pawl.app.planning.object_changes import with_object_changes
 from pawl.app.planning.restart_checks import with_restart_checks
 from pawl.app.planning.template_preview import require_publishable, with_version_files
@@ -110,6 +111,7 @@ async def plan_for_target(
     )
     plan = await with_forced_restarts(cluster, plan, state)
     plan = await with_rendered_charts(cluster, plan, state)
+    plan = await with_address_findings(cluster, plan, state)
     await require_publishable(state, plan, cluster.templates)
     plan = with_inventory_changes(
         with_version_files(plan, cluster.templates), state, cluster.config

@@ -278,14 +278,15 @@ class Context:
         """Return the subjects of the application regressions that an operator has accepted."""
         return frozenset(self._record.view().accepted_regressions)
 
-    def accepts(self, found: Finding) -> bool:
+    def accepts(self, found: Finding, *, is_late: bool = False) -> bool:
         """Return whether a blocker is waived. Raises `StepFailed` if the waiver file is invalid.
 
         A rollback must not have to wait for a new plan, so it also uses the current waiver file,
-        and journals each waiver that it uses.
+        and journals each waiver that it uses. So does a finding that a plan may be unable to know
+        (`is_late`).
         """
         is_planned = self.plan.accepts(found.code, found.subject, found.uid)
-        if is_planned or not self.plan.is_rollback:
+        if is_planned or not (is_late or self.plan.is_rollback):
             return is_planned
         try:
             (found,), *_ = waivers.mark(

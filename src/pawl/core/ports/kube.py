@@ -5,13 +5,14 @@ Pods are evicted through the Eviction API. A 429 response means that a PodDisrup
 does not currently allow the eviction.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Protocol
 
 import msgspec
 
 from pawl.core.model.conditions import Verdict
 from pawl.core.model.facts.cluster import KubeadmState, Taint
+from pawl.core.model.facts.destinations import Destinations
 from pawl.core.model.facts.workloads import ForcedRestart
 from pawl.core.ports.pod import Pod
 from pawl.core.ports.watch import WatchEvent
@@ -98,6 +99,11 @@ class Kube(Protocol):
 
     async def read_record(self, name: str) -> dict[str, str]:
         """Return the entries that `write_record` has stored under this name."""
+        ...
+
+    async def destinations(self, names: Collection[str], *, has_api: bool) -> Destinations:
+        """Return the destinations in the kubeconfig and, with `has_api`, in the cluster's objects.
+        Each of `names` and each name of the API adds the addresses to which it resolves."""
         ...
 
     async def kubeadm_config(self) -> str:

@@ -125,16 +125,11 @@ def blockers(plan: TerraformPlan, name: str, new: Resource) -> Iterator[str]:
     cannot override any of them."""
     machine = plan.machines[name]
     links = [r for r in plan.changes if attaches_to(r, new, machine)]
-    attached = {
-        str(value)
-        for resource in (new, *links)
-        for path, value in leaves(resource.change.after)
-        if not any(part in _DESCRIPTIVE for part in path)
-    }
+    attached = _attached([new, *links])
     yield from _lifecycle_blockers(new, machine)
     yield from _template_blockers(plan, machine)
     yield from _disk_blockers(plan, name, [new, *links], attached)
-    if "etcd" in machine.roles and not _keeps_address(machine, new, attached):
+    if "etcd" in machine.roles and not keeps_address(plan, machine, new):
         yield (
             f"the new {name} would start without its address {machine.address}: attach the network "
             "interface that has it, or set the address on the machine"
@@ -220,11 +215,22 @@ def _deletes(value: object, disk: str) -> bool:
     return isinstance(value, list | tuple) and any(_deletes(below, disk) for below in value)
 
 
-def _keeps_address(machine: DeclaredMachine, new: Resource, attached: set[str]) -> bool:
+def _attached(resources: list[Resource]) -> set[str]:
+    """Return the planned values with which these resources can attach a disk or an address."""
+    return {
+        str(value)
+        for resource in resources
+        for path, value in leaves(resource.change.after)
+        if not any(part in _DESCRIPTIVE for part in path)
+    }
+
+
+def keeps_address(plan: TerraformPlan, machine: DeclaredMachine, new: Resource) -> bool:
     """Return whether the replacement gets the old machine's IP address, network interface or MAC
     address. A DHCP reservation depends on the MAC address."""
     if any(d.before in machine.interfaces and d.after for d in new.change.differences()):
         return False
+    attached = _attached([new, *(r for r in plan.changes if attaches_to(r, new, machine))])
     macs = [v for path, v in leaves(new.change.before) if path and path[-1] in MAC_ATTRIBUTES]
     # Some providers write a static address as "10.0.0.1/24" or "ip=10.0.0.1/24,gw=10.0.0.254".
     values = attached | {value.removeprefix("ip=").partition("/")[0] for value in attached}

@@ -23,6 +23,7 @@ from pawl.infra.terraform import accounting, groups, policy, preview
 from pawl.infra.terraform.configuration import block_address
 from pawl.infra.terraform.machines import unique_id
 from pawl.infra.terraform.plan import DeclaredMachine, Resource, TerraformPlan
+from pawl.infra.terraform.replacement import keeps_address
 from pawl.infra.terraform.resource_types import BOOT_FILES, MACHINES
 from pawl.infra.terraform.state import parse_state
 from pawl.infra.terraform_cli.command import target_flags
@@ -318,6 +319,10 @@ class TerraformDriver:
                 machines=listed,
                 revision=groups.revision(recreation, first),
                 can_stop=can_stop,
+                changes_addresses=self._group.role != "etcd"
+                and not all(
+                    keeps_address(recreation, m, recreation.resource(m.resource)) for m in machines
+                ),
                 problems=tuple(problems),
             ),
             inputs=inputs,

@@ -1,6 +1,6 @@
 """The simulated Kubernetes API client of one pawl process."""
 
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 
 import anyio
 from msgspec.structs import replace
@@ -9,6 +9,7 @@ from pawl.core.model.conditions import HOLDS
 from pawl.core.model.errors import Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import KubeadmState, Taint
+from pawl.core.model.facts.destinations import Destinations
 from pawl.core.model.facts.flags import with_defaults
 from pawl.core.model.facts.workloads import ForcedRestart
 from pawl.core.model.kube import external_traffic
@@ -27,6 +28,7 @@ from pawl.core.ports.watch import (
     WatchKind,
     WatchLost,
 )
+from pawl.simulator import addresses
 from pawl.simulator.kubernetes.pods import POD_START, SimNode, SimPod
 from pawl.simulator.kubernetes.services import application_objects
 from pawl.simulator.process import SimPort
@@ -94,6 +96,10 @@ class SimKube(SimPort):
 
     async def read_record(self, name: str) -> dict[str, str]:
         return (await self._call_api()).records.get(name, {})
+
+    async def destinations(self, names: Collection[str], *, has_api: bool) -> Destinations:
+        config = await self.kubeadm_config() if has_api else None
+        return addresses.destinations(self._process.world, names, config)
 
     async def kubeadm_config(self) -> str:
         world = await self._call_api()

@@ -3,11 +3,12 @@ are idempotent."""
 
 import asyncio
 import re
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Any
 
 from pawl.core.adapters.kube import pod_check, revisions
 from pawl.core.adapters.kube.client import WEBHOOK_FAILURE, KubeClient, KubeDenied, KubeRefused
+from pawl.core.adapters.kube.destinations import DestinationReader
 from pawl.core.adapters.kube.kubeadm_config import (
     RECORDED_ETCD_TAG,
     for_rollback,
@@ -31,6 +32,7 @@ from pawl.core.formats.kubeadm_objects import CLUSTER_ADMINS
 from pawl.core.model.errors import Temporary, Unreachable
 from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import KubeadmState, Taint
+from pawl.core.model.facts.destinations import Destinations
 from pawl.core.model.facts.workloads import ForcedRestart
 from pawl.core.model.kube.api_objects import ConfigMapPart, ControllerPart, NodePart
 from pawl.core.model.kube.api_pods import MovingPod
@@ -64,6 +66,7 @@ class ApiKube:
         """Initialize with `longest_wait`, the maximum backoff in seconds for a failed watch."""
         self._client = client
         self._longest_wait = longest_wait
+        self._destinations = DestinationReader(client)
         self._replica_reads = asyncio.Semaphore(MAX_CONCURRENT_REPLICA_READS)
 
     async def pods_on(self, node: str) -> tuple[Pod, ...]:
@@ -235,6 +238,9 @@ class ApiKube:
     async def read_record(self, name: str) -> dict[str, str]:
         path = object_path("kube-system", "ConfigMap", name)
         return (await self._client.find(path, ConfigMapPart) or ConfigMapPart()).data or {}
+
+    async def destinations(self, names: Collection[str], *, has_api: bool) -> Destinations:
+        return await self._destinations.read(names, has_api=has_api)
 
     async def kubeadm_config(self) -> str:
         current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()

@@ -119,6 +119,7 @@ class Group(Fact, frozen=True, kw_only=True):
             `$Latest` resolved. Only a template change alters it. It is "" if unknown.
         can_surge: Whether the group can add a machine before an old one is deleted.
         can_stop: Whether the driver can shut down a machine without deleting it.
+        changes_addresses: Whether a replacement may get another address despite its name.
         hook_seconds: The time for which lifecycle hooks can delay a launch or a deletion.
         settings: The current values of the settings that `GroupDriver.hold` and `surge` change,
             apart from the size. Only the driver interprets them. They contain no secrets.
@@ -134,6 +135,7 @@ class Group(Fact, frozen=True, kw_only=True):
     revision: str = ""
     can_surge: bool = False
     can_stop: bool = False
+    changes_addresses: bool = False
     hook_seconds: float = 0.0
     settings: dict[str, str] = {}
     problems: tuple[GroupProblem, ...] = ()

@@ -17,6 +17,7 @@ from pawl.core.rules.deletions import (
     unfinished_replacements,
     unknown_etcd_location,
 )
+from pawl.core.rules.dependents import flags_missing_from_kubeadm
 
 _PROBLEM_CODES: dict[ProblemKind, Code] = {
     "rollout-active": Code.ROLLOUT_ACTIVE,
@@ -188,6 +189,19 @@ def control_plane(facts: Facts) -> Iterator[Finding]:
             f"has no --shutdown-delay-duration on {abbreviate(abrupt)}. Pods bypass the load "
             "balancer, so their API requests can fail when a machine shuts down.",
         )
+
+
+@check(Exempt.IN_PLANNER)
+def kubeadm_flags(facts: Facts) -> Iterator[Finding]:
+    """Report each flag that only the manifests of the old control plane machines contain."""
+    config = facts.evidence.kubeadm if facts.evidence else None
+    groups = {group.name for group in facts.replaced_groups("control-plane")}
+    found: dict[str, Finding] = {}
+    for host in (h for h in facts.state.hosts if h.group in groups):
+        kubernetes, etcd = facts.target.kubernetes, facts.target.etcd
+        for lost in flags_missing_from_kubeadm(host, config, kubernetes, etcd) if config else ():
+            found.setdefault(lost.subject, lost)
+    yield from found.values()
 
 
 @check(Exempt.SYMPTOM)

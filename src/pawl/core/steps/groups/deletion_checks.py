@@ -12,7 +12,7 @@ from pawl.core.model.findings import Code
 from pawl.core.rules import health
 from pawl.core.rules.deletions import runs_no_etcd, unknown_etcd_location
 from pawl.core.steps import control_plane_checks, node_checks
-from pawl.core.steps.groups import membership
+from pawl.core.steps.groups import dependents, membership
 from pawl.core.steps.groups.control import GroupControl, observe_cluster
 from pawl.core.steps.groups.successor import unhealthy_reason
 
@@ -40,6 +40,7 @@ def _service_conditions(ctx: Context, action: ReplaceMachine, control: GroupCont
         conditions.append(partial(node_checks.has_no_local_data, ctx, action.node))
     if action.role == "etcd":
         return [*conditions, *control_plane_checks.stop_conditions(ctx, action.host, ["etcd"])]
+    conditions.append(partial(has_no_dependents, ctx, control))
     if not membership.is_stacked(ctx, action.role):
         conditions.append(partial(has_no_member, ctx, action))
     conditions.append(partial(_has_successor, ctx, control))
@@ -69,6 +70,20 @@ async def _is_empty(ctx: Context, action: ReplaceMachine, control: GroupControl)
     if node.ready or ctx.has_reached(node_checks.DRAINED):
         return await node_checks.is_drained(ctx, action)
     return HOLDS if control.record.discarding else await node_checks.has_no_pods(ctx, node.name)
+
+
+async def has_no_dependents(ctx: Context, control: GroupControl) -> Verdict:
+    """Check in the latest observation that the cluster needs neither the address of the machine to
+    delete, nor a flag that its successor lacks. Without a surge, the earlier successors count."""
+    record, group = control.record, await control.describe()
+    verdict = await dependents.is_address_unused(ctx, group, record.machine)
+    if verdict != HOLDS or record.discarding:
+        return verdict
+    if record.surge:
+        new = [m for m in group.active if m.id == record.successor]
+    else:
+        new = [m for m in group.active if not m.outdated and ctx.state.is_serving(m.name)]
+    return dependents.keeps_flags(ctx, [record.machine], new)
 
 
 async def has_no_member(ctx: Context, action: ReplaceMachine | RepairMachine) -> Verdict:

@@ -23,7 +23,7 @@ from pawl.core.steps import api_server
 from pawl.core.steps.executors import performs
 from pawl.core.steps.groups import etcd_disk, ownership, retirement, successor, template
 from pawl.core.steps.groups.control import GroupControl, observe_cluster
-from pawl.core.steps.groups.deletion_checks import has_no_member
+from pawl.core.steps.groups.deletion_checks import has_no_dependents, has_no_member
 
 _ETCD_DATA = "etcd-data"
 """The milestone that stores the old machine's `Host.etcd_data`."""
@@ -59,7 +59,11 @@ async def repair_machine(action: RepairMachine, ctx: Context) -> str:
         template.require_published(ctx, action, group)
         if action.role == "etcd":
             ctx.reach(_ETCD_DATA, await etcd_disk.read_identity(ctx, old.name) or "")
-        await _retire(ctx, action, control, [partial(_can_delete, ctx, action, control)])
+        conditions: list[gate.Check] = [
+            partial(has_no_dependents, ctx, control),
+            partial(_can_delete, ctx, action, control),
+        ]
+        await _retire(ctx, action, control, conditions)
     elif _api_blocker(state) and _needs_manual_publish(ctx, action, group):
         gate.enforce(ctx, Violated(template.describe_unchanged(action), "pause"))
 

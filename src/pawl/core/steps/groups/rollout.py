@@ -16,7 +16,7 @@ from pawl.core.model.plural import abbreviate, counted
 from pawl.core.steps.control_plane_checks import serving_blocker
 from pawl.core.steps.daemonsets import keeps_daemonsets, wait_for_daemonsets
 from pawl.core.steps.executors import performs
-from pawl.core.steps.groups import etcd_disk, retirement, successor, template
+from pawl.core.steps.groups import dependents, etcd_disk, retirement, successor, template
 from pawl.core.steps.groups.control import GroupControl, observe_cluster, polled_nodes
 from pawl.core.steps.groups.replacement import (
     FAILED,
@@ -117,6 +117,7 @@ async def _begin(ctx: Context, action: ReplaceMachine, control: GroupControl) ->
     template.require_published(ctx, action, group)
     if not successor.unhealthy_reason(action.role, old.name, ctx.state):
         await _wait_for(ctx, partial(_driver_blocker, group.name))
+    await gate.require(ctx, partial(dependents.is_address_unused, ctx, group, old))
     if node := ctx.state.node_on(old.name):
         await gate.require(ctx, partial(has_no_local_data, ctx, node.name))
         if not action.surge:

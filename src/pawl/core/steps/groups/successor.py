@@ -9,7 +9,7 @@ from pawl.core.engine.context import Context
 from pawl.core.model.actions import ReplaceMachine
 from pawl.core.model.actions.groups import GroupAction
 from pawl.core.model.commands import suggestion
-from pawl.core.model.conditions import Violated
+from pawl.core.model.conditions import Unknown, Violated
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState, Node
@@ -22,7 +22,7 @@ from pawl.core.rules import health, skew
 from pawl.core.steps import api_server, etcd_health
 from pawl.core.steps.cordons import set_scale_down, uncordon
 from pawl.core.steps.daemonsets import require_same_daemonsets, wait_for_daemonsets
-from pawl.core.steps.groups import balancers, membership
+from pawl.core.steps.groups import balancers, dependents, membership
 from pawl.core.steps.groups.control import GroupControl, polled_nodes
 from pawl.core.steps.groups.etcd_disk import DiskCheck
 from pawl.core.steps.pod_network import require_pod_network
@@ -169,6 +169,8 @@ async def wait_until_healthy(
                 and state.node_on(new.name) is None
             ):
                 reason = f"machine {new.name} has not registered a node."
+            if not reason and action.role == "control-plane":
+                reason = await _flag_blocker(ctx, control, new)
             if not (reason := " ".join(filter(None, (reason, new.pending)))):
                 return new
             server = state.api_server(new.name)
@@ -179,6 +181,20 @@ async def wait_until_healthy(
             raise BadMachine(f"{reason} pawl waited for {seconds:.0f} s.")
         ctx.waiting(str(reason))
         await ctx.sleep(POLL_SECONDS)
+
+
+async def _flag_blocker(ctx: Context, control: GroupControl, new: Machine) -> str | None:
+    """Return why a new machine's flags are not known yet, or None. Raise `BadMachine` if it lacks
+    one of its predecessor's. If that machine is already gone, the other old ones stand in."""
+    old = [control.record.machine]
+    if not control.record.surge:
+        old = [m for m in (await control.describe()).active if m.outdated]
+    match dependents.keeps_flags(ctx, old, [new]):
+        case Violated(reason):
+            raise BadMachine(reason)
+        case Unknown(reason):
+            return reason
+    return None
 
 
 def check_inheritance(ctx: Context, record: Replacement, node: Node) -> str:
