@@ -8,6 +8,8 @@ import re
 import shlex
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import cache
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -45,9 +47,15 @@ def strings(node: ast.AST) -> Iterator[tuple[int, str]]:
             yield from strings(child)
 
 
-TREES = {path.relative_to(SOURCE): ast.parse(path.read_text()) for path in SOURCE.rglob("*.py")}
-MESSAGES = [(f"{path}:{n}", text) for path, tree in TREES.items() for n, text in strings(tree)]
-MESSAGES += [(f"texts:{code.name}", code.remedy) for code in Code]
+@cache  # Not a constant, which every pytest process would compute while it collects the tests.
+def trees() -> dict[Path, ast.Module]:
+    return {path.relative_to(SOURCE): ast.parse(path.read_text()) for path in SOURCE.rglob("*.py")}
+
+
+@cache
+def messages() -> list[tuple[str, str]]:
+    found = [(f"{path}:{n}", text) for path, tree in trees().items() for n, text in strings(tree)]
+    return found + [(f"texts:{code.name}", code.remedy) for code in Code]
 
 
 def _is_code(node: ast.AST) -> bool:
@@ -75,7 +83,7 @@ def parse_error(command: str) -> str | None:
 
 
 def test_every_command_in_a_message_is_accepted_by_the_parser() -> None:
-    named = {command: place for place, text in MESSAGES for command in commands(text)}
+    named = {command: place for place, text in messages() for command in commands(text)}
     assert len(named) > 60
     errors = {f"{place}: pawl {c}": e for c, place in named.items() if (e := parse_error(c))}
     assert errors == {}
@@ -100,7 +108,7 @@ def test_no_punctuation_is_attached_to_an_unquoted_command() -> None:
     argument = rf'(?:--[\w-]+|"?[A-Z]+"?|{VALUE})'
     attached = re.compile(rf"(?<!`)\bpawl (?:{NAMES})(?: [a-z]+)?(?: {argument})*[.,;)](?!\S)")
     assert attached.search(f"Approve it: pawl approve {VALUE} {VALUE}.")
-    assert [place for place, text in MESSAGES if attached.search(text)] == []
+    assert [place for place, text in messages() if attached.search(text)] == []
 
 
 def test_no_suggested_command_interpolates_a_value_without_quoting_it() -> None:
@@ -112,7 +120,7 @@ def test_no_suggested_command_interpolates_a_value_without_quoting_it() -> None:
     assert unquoted.search(text_of(ast.parse('f"Run `rm {path}`."', mode="eval").body))
     found = [
         f"{path}:{node.lineno}"
-        for path, tree in TREES.items()
+        for path, tree in trees().items()
         for node in ast.walk(tree)
         if isinstance(node, ast.JoinedStr) and unquoted.search(text_of(node))
     ]
@@ -127,14 +135,14 @@ def test_every_setting_in_a_message_exists() -> None:
                 yield from paths(field.type, f"{prefix}{field.encode_name}.")
 
     settings = set(paths(msgspec.inspect.type_info(Config), ""))
-    named = {s: place for place, text in MESSAGES if " " in text for s in SETTING.findall(text)}
+    named = {s: place for place, text in messages() if " " in text for s in SETTING.findall(text)}
     assert len(named) > 20
     assert {s: place for s, place in named.items() if s not in settings} == {}
 
 
 def test_remedy_offers_a_waiver_only_for_findings_that_can_be_waived() -> None:
     offers = set()
-    for tree in TREES.values():
+    for tree in trees().values():
         for call in (node for node in ast.walk(tree) if isinstance(node, ast.Call)):
             texts = [
                 text_of(value) or "" for value in (*call.args, *(k.value for k in call.keywords))
@@ -150,14 +158,14 @@ def test_remedy_offers_a_waiver_only_for_findings_that_can_be_waived() -> None:
 def test_source_refers_to_findings_by_name() -> None:
     published = re.compile(r"PAWL-[A-Z]|\b(?:" + "|".join(code[5:] for code in Code) + r")\b")
     assert published.search("W117")
-    files = {place.partition(":")[0] for place, text in MESSAGES if published.search(text)}
+    files = {place.partition(":")[0] for place, text in messages() if published.search(text)}
     # The help of `pawl check waive` shows a code as an example.
     assert files == {"core/model/findings/catalog.py", "cli/commands/waive.py"}
 
 
 def finding_calls() -> Iterator[tuple[Code, dict[str, ast.expr]]]:
     """Yield the code and arguments of each call that creates a finding with a literal name."""
-    for tree in TREES.values():
+    for tree in trees().values():
         for call in (node for node in ast.walk(tree) if isinstance(node, ast.Call)):
             if getattr(call.func, "id", "") in ("finding", "Finding", "Obstacle"):
                 given = dict(zip(("code", "subject", "message", "remedy"), call.args, strict=False))
@@ -193,7 +201,7 @@ def test_no_module_changes_the_severity_of_a_copy() -> None:
     """That would bypass the catalog's costs. A lint finding gets its code only in a plan."""
     files = {
         str(path)
-        for path, tree in TREES.items()
+        for path, tree in trees().items()
         for call in ast.walk(tree)
         if isinstance(call, ast.Call)
         and any(keyword.arg == "severity" for keyword in call.keywords)
