@@ -776,7 +776,7 @@ esac
 # Finish the work of an installation that was killed, before anything can start with the package's files.
 [ ! -e "$originals" ] || (restore_originals) >/dev/null 2>&1 </dev/null || true
 
-case $verb in cordon | stop | stop-pod | hook | reboot) rm -rf -- "$cordon" ;; esac # a drain has ended
+case $verb in cordon | stop | stop-pod | package | hook | reboot) rm -rf -- "$cordon" ;; esac # a drain has ended
 
 case $verb in
 cordon) # NODE OWNER KUBELET_UNIT: let the watchdog uncordon the node during its drain. An empty OWNER ends that.

@@ -100,10 +100,9 @@ def _socket_field(text: str | None) -> str:
 def _settings(text: str | None) -> dict[str, Any]:
     """Return the content of a YAML file, or nothing if it is not valid."""
     try:
-        documents = [each for _, each in values.documents((text or "").encode())]
+        return values.first_mapping((text or "").encode())
     except Unparsable:
         return {}
-    return next((each for each in documents if isinstance(each, dict)), {})
 
 
 def _with_socket(config: str, socket: str) -> str:
