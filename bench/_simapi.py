@@ -25,7 +25,8 @@ from pawl.core.ports.observer import ALL_PARTS
 from pawl.core.ports.pod import Pod
 from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.kubernetes.kube import SimKube
-from pawl.simulator.kubernetes.pods import TEMPLATE, Deployment, SimNode, SimPod
+from pawl.simulator.kubernetes.objects import SimNode, SimPod
+from pawl.simulator.kubernetes.pods import TEMPLATE, Deployment
 from pawl.simulator.observer import SimObserver
 from pawl.simulator.world import World
 

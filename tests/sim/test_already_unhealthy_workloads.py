@@ -8,7 +8,8 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.findings import Severity
 from pawl.core.model.waivers import Waiver
 from pawl.simulator.cluster import SimCluster
-from pawl.simulator.kubernetes.pods import Deployment, SimPod
+from pawl.simulator.kubernetes.objects import SimPod
+from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.world import World
 from support.sim.clusters import fast_cluster, prepare_node_upgrade
 from support.sim.harness import plan_with_drain_forecast, run_plan, virtual

@@ -35,8 +35,8 @@ from pawl.core.report.incidents import incidents
 from pawl.core.report.report import build
 from pawl.core.steps.patience import CHECK_INTERVAL_SECONDS
 from pawl.simulator.cluster import SimCluster
+from pawl.simulator.kubernetes.objects import SimService
 from pawl.simulator.kubernetes.pods import DaemonSet, Deployment
-from pawl.simulator.kubernetes.services import SimService
 from support.sim.add_ons import CILIUM, INGRESS, with_add_ons
 from support.sim.churn import assert_churn_causes_no_pause
 from support.sim.clusters import CONTROL_PLANE, ETCD, FAST_POLICY, prepare_node_upgrade

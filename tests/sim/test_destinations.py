@@ -14,7 +14,8 @@ from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.policy import LimitConfig, TimeoutConfig
 from pawl.core.model.waivers import Waiver
 from pawl.simulator.cluster import SimCluster
-from pawl.simulator.kubernetes.pods import Deployment, SimPod
+from pawl.simulator.kubernetes.objects import SimPod
+from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.world import World
 from support.sim.clusters import prepare_node_replacement, prepare_node_upgrade
 from support.sim.harness import (

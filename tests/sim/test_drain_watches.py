@@ -17,7 +17,8 @@ from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.settings.pace import Pace
 from pawl.core.model.settings.policy import LimitConfig, TimeoutConfig
 from pawl.simulator.cluster import SimCluster
-from pawl.simulator.kubernetes.pods import Deployment, SimPod
+from pawl.simulator.kubernetes.objects import SimPod
+from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.world import World
 from support.groups import replacing
 from support.sim.clusters import (

@@ -6,7 +6,7 @@ from pawl.core.model.findings import Finding, Severity
 from pawl.core.model.plan import Plan
 from pawl.core.ports.temporary_changes import TemporaryChange
 from pawl.simulator.cluster import SimCluster, SimSession
-from pawl.simulator.kubernetes.pods import SimPod
+from pawl.simulator.kubernetes.objects import SimPod
 from pawl.simulator.kubernetes.temporary_changes import SimTemporaryChanges
 from pawl.simulator.world import World
 from support.groups import replacing

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from pawl.core.model.errors import Refused
 from pawl.simulator.journal import MemoryJournal
-from pawl.simulator.kubernetes.pods import SimNode
+from pawl.simulator.kubernetes.objects import SimNode
 from support.sim.aws import AwsCluster
 from support.sim.errors import SMALL
 from support.sim.group_runs import At, abort, changes, complete, kill, target_for

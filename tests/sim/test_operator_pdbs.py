@@ -6,7 +6,7 @@ import pytest
 
 from pawl.core.model.findings import Severity
 from pawl.simulator.cluster import SimCluster
-from pawl.simulator.kubernetes.pods import OperatorBudget, SimPod
+from pawl.simulator.kubernetes.objects import OperatorBudget, SimPod
 from pawl.simulator.world import World
 from support.sim.clusters import prepare_node_upgrade, with_dependency_chain
 from support.sim.faults import resume_and_complete

@@ -7,8 +7,8 @@ import pytest
 
 
 def test_there_are_no_import_cycles() -> None:
-    """Imports inside functions count. Imports that only type annotations need do not."""
-    graph = grimp.build_graph("pawl", "lab", exclude_type_checking_imports=True, cache_dir=None)
+    """Lazy imports and imports inside functions count."""
+    graph = grimp.build_graph("pawl", "lab", cache_dir=None)
     imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
     assert "pawl.core.model.errors" in imports["lab.cluster"]
     try:

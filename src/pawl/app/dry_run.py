@@ -10,7 +10,7 @@ from pawl.core.model.errors import Refused, Unreachable
 from pawl.core.model.events import RunEnded
 from pawl.core.model.run_state import RunState
 from pawl.core.model.similar_findings import merge_unread
-from pawl.simulator.world import Change
+from pawl.simulator.world_state import Change
 lazy from pawl.simulator import dry_run
 
 

@@ -39,17 +39,18 @@ from pawl.simulator.group_driver import SimGroupDriver
 from pawl.simulator.hooks import SimHooks
 from pawl.simulator.journal import MemoryJournal
 from pawl.simulator.kubernetes.add_ons import SimAddOns
-from pawl.simulator.kubernetes.kube import SimKube
-from pawl.simulator.kubernetes.leader_leases import SimLeaderLeases
+from pawl.simulator.kubernetes.kube import SimKube, SimLeaderLeases
+from pawl.simulator.kubernetes.objects import SimNode
 from pawl.simulator.kubernetes.pod_network import SimPodNetwork
-from pawl.simulator.kubernetes.pods import Deployment, SimNode
+from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.kubernetes.temporary_changes import SimTemporaryChanges
 from pawl.simulator.machine import SimHost
 from pawl.simulator.observer import SimObserver
 from pawl.simulator.process import PawlProcess
 from pawl.simulator.virtual import EPOCH
-from pawl.simulator.world import LOAD_BALANCER, BalancerEntry, World
+from pawl.simulator.world import World
+from pawl.simulator.world_state import LOAD_BALANCER, BalancerEntry
 lazy from pawl.simulator.observe import snapshot
 
 

@@ -26,11 +26,12 @@ from pawl.core.scheduling.scheduling import OVERRIDE_APPROVAL
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.etcd import Member
 from pawl.simulator.group import SimGroup
-from pawl.simulator.kubernetes.pods import Deployment, SimNode
+from pawl.simulator.kubernetes.objects import SimNode
+from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.machine import SimHost, Unit, release_checksums
 from pawl.simulator.virtual import EPOCH, run_virtual
-from pawl.simulator.world import BalancerEntry, Change
+from pawl.simulator.world_state import BalancerEntry, Change
 
 RUN = "dry-run"
 

@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from pawl.core.model.facts import etcd_flags, flags
 from pawl.core.model.version import Minor, Version
 from pawl.core.rules import etcd
-lazy from pawl.simulator.machine import SimHost
-lazy from pawl.simulator.world import World
+from pawl.simulator.machine import SimHost
+from pawl.simulator.surroundings import Surroundings
 
 VERSION_MONITOR_SECONDS = 4.0
 """The seconds until simulated etcd updates its cluster version. Real etcd's version monitor was
@@ -32,7 +32,7 @@ class Member:
 
 @dataclass
 class SimEtcd:
-    world: World
+    world: Surroundings
     members: dict[str, Member] = field(default_factory=dict)
     learners: dict[str, Member] = field(default_factory=dict)
     """The members that `kubeadm join` has added, and has not promoted to `members` yet."""

@@ -6,7 +6,7 @@ from pawl.core.model.facts.etcd_flags import DOWNGRADE_FLAG, has_downgrade_flag
 from pawl.core.model.facts.groups import Group, GroupProblem, GroupRole, Machine
 from pawl.simulator import addresses
 from pawl.simulator.machine import BOOT_SECONDS, SimHost
-lazy from pawl.simulator.world import World
+from pawl.simulator.surroundings import Surroundings
 
 FAILED_PLAN = GroupProblem(
     kind="unknown-template",
@@ -55,7 +55,7 @@ class SimGroup:
     settings: dict[str, str] = field(default_factory=dict)
     problems: tuple[GroupProblem, ...] = ()
 
-    def describe(self, world: World) -> Group:
+    def describe(self, world: Surroundings) -> Group:
         machines = (
             Machine(
                 id=host.machine_id,
@@ -81,19 +81,19 @@ class SimGroup:
             problems=self.problems if self.can_plan else (FAILED_PLAN,),
         )
 
-    def publish(self, world: World, version: str) -> None:
+    def publish(self, world: Surroundings, version: str) -> None:
         if version != self.version:
             self.published[self.version] = self.revision
             self.revision = self.published.get(version, max(self.published.values()) + 1)
             self.version = version
             world.changed("publish", f"{self.name} {version}")
 
-    def fill(self, world: World) -> None:
+    def fill(self, world: Surroundings) -> None:
         """Launch machines until the group has its size."""
         while self.has_capacity and len(self.revisions) < self.size:
             self._launch(world)
 
-    def _launch(self, world: World, old: SimHost | None = None) -> None:
+    def _launch(self, world: Surroundings, old: SimHost | None = None) -> None:
         self.launches += 1
         machine_id = f"{self.name}-new-{self.launches}"
         subnet = list(world.groups).index(self.name) * 16 + self.launches // 250
@@ -125,7 +125,7 @@ class SimGroup:
         if self.boots:
             world.later(BOOT_SECONDS, boot)
 
-    def terminate(self, world: World, name: str, *, shrink: bool = False) -> None:
+    def terminate(self, world: Surroundings, name: str, *, shrink: bool = False) -> None:
         """Delete a machine, and launch its replacement unless the group shrinks."""
         world.power_off(name)
         world.changed("remove-machine", name)

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from pawl.core.model.durations import parse_go_duration
 from pawl.core.model.facts import flags
 from pawl.core.model.settings.load_balancer import LoadBalancerConfig
-lazy from pawl.simulator.machine import SimHost
-lazy from pawl.simulator.world import World
+from pawl.simulator.machine import SimHost
+from pawl.simulator.surroundings import Surroundings
 
 KUBELET_GRACE_SECONDS, SYSTEMD_GRACE_SECONDS = 30.0, 90.0
 """The default times until a stopping process is killed (terminationGracePeriodSeconds and
@@ -54,7 +54,7 @@ class HealthCheckBalancer:
         )
         self.misses_shutdown = balancer is not None and balancer.misses_shutdown
 
-    def stopped(self, world: World, host: str, serves: float) -> None:
+    def stopped(self, world: Surroundings, host: str, serves: float) -> None:
         """Record how long the load balancer sends connections to a stopped API server that refuses
         them. The server keeps serving for `serves` seconds after the stop."""
         others = [n for n, h in world.hosts.items() if "kube-apiserver" in h.units and n != host]

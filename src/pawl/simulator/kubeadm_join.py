@@ -14,27 +14,26 @@ from pawl.core.model.version import Minor
 from pawl.core.release_data.store import default_release_data
 from pawl.core.rules.default_etcd import DEFAULT, required, version_in
 from pawl.simulator.etcd import Member
-from pawl.simulator.machine import NEVER
-lazy from pawl.simulator.machine import SimHost
-lazy from pawl.simulator.world import World
+from pawl.simulator.machine import NEVER, SimHost
+from pawl.simulator.world_state import WorldState
 
 RETRY_SECONDS, LEARNER_SECONDS = 5.0, 6.0
 
 
-def is_stacked(world: World, host: SimHost) -> bool:
+def is_stacked(world: WorldState, host: SimHost) -> bool:
     """Return whether a host is a machine of a kubeadm control plane group with stacked etcd."""
     return _is_kubeadm_machine(world, host) and "etcd" in world.groups[host.group].components
 
 
-def must_join(world: World, host: SimHost) -> bool:
+def must_join(world: WorldState, host: SimHost) -> bool:
     return _is_kubeadm_machine(world, host) and not host.pods
 
 
-def _is_kubeadm_machine(world: World, host: SimHost) -> bool:
+def _is_kubeadm_machine(world: WorldState, host: SimHost) -> bool:
     return bool(world.kubeadm_config and host.group) and "control-plane" in host.roles
 
 
-def join(world: World, host: SimHost) -> None:
+def join(world: WorldState, host: SimHost) -> None:
     if world.hosts.get(host.name) is not host or not host.up:
         return
     etcd, has_member = world.etcd, is_stacked(world, host)
@@ -57,7 +56,7 @@ def join(world: World, host: SimHost) -> None:
     return world.later(LEARNER_SECONDS, partial(_promote, world, host))
 
 
-def _promote(world: World, host: SimHost) -> None:
+def _promote(world: WorldState, host: SimHost) -> None:
     etcd, version = world.etcd, host.current["etcd"]
     if world.hosts.get(host.name) is not host or not host.up:
         return
@@ -75,7 +74,7 @@ def _promote(world: World, host: SimHost) -> None:
     return world.trigger("after", "promote-member", host.group)
 
 
-def _start(world: World, host: SimHost) -> None:
+def _start(world: WorldState, host: SimHost) -> None:
     host.use_static_pods(tuple(c for c in STATIC_PODS if c in host.units))
     extra = with_defaults(world.groups[host.group].flags, world.kubeadm_flags)
     host.flags["kube-apiserver"] = with_defaults(extra, host.flags["kube-apiserver"])

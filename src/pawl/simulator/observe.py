@@ -24,14 +24,14 @@ from pawl.core.model.settings.layout import CONTROL_PLANE
 from pawl.core.model.version import Minor
 from pawl.simulator.kubeadm_join import is_stacked
 from pawl.simulator.kubernetes.services import api_services
-lazy from pawl.simulator.machine import SimHost
-lazy from pawl.simulator.world import World
+from pawl.simulator.machine import SimHost
+from pawl.simulator.world_state import WorldState
 
 MANIFESTS = "/etc/kubernetes/manifests"
 
 
 def snapshot(
-    world: World, clock_offset: float = 0.0, reuse: Mapping[str, Host] | None = None
+    world: WorldState, clock_offset: float = 0.0, reuse: Mapping[str, Host] | None = None
 ) -> ClusterState:
     """Return the state of the simulated cluster.
 
@@ -46,7 +46,7 @@ def snapshot(
         return state
 
 
-def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> ClusterState:
+def _snapshot(world: WorldState, clock_offset: float, reuse: Mapping[str, Host]) -> ClusterState:
     names = sorted(world.hosts)
     pods = world.pods.index().by_node
     unread: list[Unread] = []
@@ -98,7 +98,7 @@ def _snapshot(world: World, clock_offset: float, reuse: Mapping[str, Host]) -> C
     )
 
 
-def observe_host(world: World, name: str, clock_offset: float) -> Host:
+def observe_host(world: WorldState, name: str, clock_offset: float) -> Host:
     """Return the state of one host. pawl's clock is `clock_offset` seconds ahead of the host's."""
     host = world.hosts[name]
     if host.group:
@@ -205,7 +205,7 @@ def _etcd_data(host: SimHost) -> str | None:
     return f"data-of-{host.name}" if host.disk_has_data else ""
 
 
-def _member(world: World, host: str) -> EtcdMember:
+def _member(world: WorldState, host: str) -> EtcdMember:
     etcd = world.etcd
     member = etcd.members.get(host) or etcd.learners[host]
     address = world.hosts[host].address if host in world.hosts else member.address
@@ -251,7 +251,7 @@ def _member(world: World, host: str) -> EtcdMember:
     )
 
 
-def _api_server(world: World, name: str) -> ApiServer:
+def _api_server(world: WorldState, name: str) -> ApiServer:
     host = world.hosts[name]
     unit = host.units["kube-apiserver"]
     url = f"https://{host.address}:6443"
@@ -271,7 +271,7 @@ def _api_server(world: World, name: str) -> ApiServer:
     )
 
 
-def _controller(world: World, name: str, component: str) -> Controller:
+def _controller(world: WorldState, name: str, component: str) -> Controller:
     host = world.hosts[name]
     # Over SSH, pawl observes only whether the process runs. A mirror pod also reports readiness.
     is_hung = (f"{component}@{name}", host.units[component].version) in world.never_ready
@@ -287,7 +287,7 @@ def _controller(world: World, name: str, component: str) -> Controller:
     )
 
 
-def observe_node(world: World, name: str, pods: int) -> Node:
+def observe_node(world: WorldState, name: str, pods: int) -> Node:
     node = world.nodes[name]
     ready = world.pods.ready(node)
     return Node(
@@ -313,7 +313,7 @@ def observe_node(world: World, name: str, pods: int) -> Node:
     )
 
 
-def _balancer(world: World) -> tuple[BalancerMember, ...]:
+def _balancer(world: WorldState) -> tuple[BalancerMember, ...]:
     if not world.has_balancer or not world.balancer_up or "load balancer" in world.silent:
         return ()
     found = []
@@ -333,7 +333,7 @@ def _balancer(world: World) -> tuple[BalancerMember, ...]:
     return tuple(found)
 
 
-def _workloads(world: World) -> tuple[Workload, ...]:
+def _workloads(world: WorldState) -> tuple[Workload, ...]:
     return tuple(
         Workload(
             kind=d.kind,
@@ -347,7 +347,7 @@ def _workloads(world: World) -> tuple[Workload, ...]:
     )
 
 
-def _budgets(world: World) -> tuple[DisruptionBudget, ...]:
+def _budgets(world: WorldState) -> tuple[DisruptionBudget, ...]:
     return tuple(
         DisruptionBudget(
             namespace=d.namespace,

@@ -26,7 +26,8 @@ from pawl.simulator.kubernetes.workloads import workload_facts
 from pawl.simulator.machine import SimHost
 from pawl.simulator.observe import snapshot
 from pawl.simulator.process import API, SSH, SimPort
-from pawl.simulator.world import BalancerEntry, World
+from pawl.simulator.world import World
+from pawl.simulator.world_state import BalancerEntry
 
 SNAPSHOT_BYTES = 20_000_000
 

@@ -7,7 +7,7 @@ which lets tests create a fenced process.
 import asyncio
 
 from pawl.simulator.virtual import VirtualClock
-lazy from pawl.simulator.world import World
+from pawl.simulator.world import World
 
 SSH = 0.05
 API = 0.01

@@ -16,11 +16,13 @@ from pawl.core.ports.lease import LeaseRecord
 from pawl.simulator.etcd import Member
 from pawl.simulator.group import SimGroup
 from pawl.simulator.kubernetes.leader_leases import LeaseHolder
-from pawl.simulator.kubernetes.pods import Deployment, SimNode, SimPod
+from pawl.simulator.kubernetes.objects import SimNode, SimPod
+from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.machine import SimHost
 from pawl.simulator.virtual import count_from
-from pawl.simulator.world import BalancerEntry, World
+from pawl.simulator.world import World
+from pawl.simulator.world_state import BalancerEntry
 
 FILE_NAME = "simulator.msgpack"
 

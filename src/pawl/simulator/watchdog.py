@@ -2,10 +2,10 @@
 
 from pawl.core.ports.hosts import ENABLE_AFTER_SECONDS, RECOVER_AFTER_SECONDS
 from pawl.simulator.machine import SimHost
-lazy from pawl.simulator.world import World
+from pawl.simulator.world_state import WorldState
 
 
-def renew(world: World, host: SimHost) -> None:
+def renew(world: WorldState, host: SimHost) -> None:
     """Restart the countdown of a host's watchdog, if the host needs one."""
     renewed_at = host.renewed_at = world.now
 
@@ -27,7 +27,7 @@ def renew(world: World, host: SimHost) -> None:
         world.later(ENABLE_AFTER_SECONDS, enable)
 
 
-def _drained_servers(world: World, host: SimHost) -> list[str]:
+def _drained_servers(world: WorldState, host: SimHost) -> list[str]:
     if host.name != world.balancer_host:
         return []
     drained = (
@@ -36,7 +36,7 @@ def _drained_servers(world: World, host: SimHost) -> list[str]:
     return [name for name in drained if name in world.hosts and not world.hosts[name].group]
 
 
-def _start_components(world: World, host: SimHost) -> None:
+def _start_components(world: WorldState, host: SimHost) -> None:
     host.has_recovered |= bool(host.stopped or host.previous_kubelet)
     if version := host.previous_kubelet:
         host.current["kubelet"] = version

@@ -34,7 +34,8 @@ from pawl.simulator.group_driver import SimGroupDriver
 from pawl.simulator.hosts import BALANCER
 from pawl.simulator.observer import SimObserver
 from pawl.simulator.process import PawlProcess
-from pawl.simulator.world import BalancerEntry, World
+from pawl.simulator.world import World
+from pawl.simulator.world_state import BalancerEntry
 
 CALL = 0.1
 CONSISTENCY_DELAY_SECONDS = 2.0

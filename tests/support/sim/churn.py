@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from pawl.core.drain.inventory.constraints import MOVE_ANNOTATION
 from pawl.core.model.settings.policy import PolicyConfig
 from pawl.simulator.cluster import SimCluster
-from pawl.simulator.kubernetes.pods import DaemonSet, Deployment, SimPod
-from pawl.simulator.kubernetes.services import SimService
+from pawl.simulator.kubernetes.objects import SimPod, SimService
+from pawl.simulator.kubernetes.pods import DaemonSet, Deployment
 from pawl.simulator.world import World
 from support.sim.clusters import FAST_POLICY, prepare_node_replacement, prepare_node_upgrade
 from support.sim.harness import FULL_UPGRADE, plan_with_drain_forecast, run_plan

@@ -32,7 +32,8 @@ from pawl.core.model.settings.policy import LimitConfig
 from pawl.core.report import report
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
-from pawl.simulator.world import Change, World
+from pawl.simulator.world import World
+from pawl.simulator.world_state import Change
 from support.sim import errors
 from support.sim.add_ons import ADD_ONS_ONLY, CILIUM, add_release, new_cluster, with_add_ons
 from support.sim.aws import AwsCluster

@@ -9,7 +9,7 @@ from pawl.core.model.plan import Target
 from pawl.core.model.settings.policy import PolicyConfig, SoakConfig, TimeoutConfig
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.group import SimGroup
-from pawl.simulator.kubernetes.pods import SimNode
+from pawl.simulator.kubernetes.objects import SimNode
 from support.groups import ALL_ROLES, Replacing
 
 POLICY = PolicyConfig(

@@ -11,6 +11,7 @@ from pawl.core.model.facts import markers
 from pawl.core.model.facts.cluster import KubeadmState, Taint
 from pawl.core.model.facts.destinations import Destinations
 from pawl.core.model.facts.flags import with_defaults
+from pawl.core.model.facts.lease_identity import host_of
 from pawl.core.model.facts.workloads import ForcedRestart
 from pawl.core.model.kube import external_traffic
 from pawl.core.model.version import Version
@@ -29,7 +30,8 @@ from pawl.core.ports.watch import (
     WatchLost,
 )
 from pawl.simulator import addresses
-from pawl.simulator.kubernetes.pods import POD_START, SimNode, SimPod
+from pawl.simulator.kubernetes.objects import SimNode, SimPod
+from pawl.simulator.kubernetes.pods import POD_START
 from pawl.simulator.kubernetes.services import application_objects
 from pawl.simulator.process import SimPort
 from pawl.simulator.tracking import LogReader
@@ -362,3 +364,16 @@ class _Watch:
             if key in items and known.get(key) != items[key]:
                 known[key] = items[key]
                 yield Upserted(what=what, item=items[key])
+
+
+class SimLeaderLeases(SimPort):
+    async def holder(self, component: str) -> str | None:
+        world = await self._call_api()
+        return world.leases.holder(component)
+
+    async def free(self, component: str, holder: str) -> bool:
+        world = await self._call_api()
+        freed = world.leases.free(component, holder)
+        if freed:
+            world.changed("free-lease", f"{component} of {host_of(holder)}")
+        return freed

@@ -6,9 +6,7 @@ seconds, unless another process releases the Lease.
 
 from dataclasses import dataclass
 
-from pawl.core.model.facts.lease_identity import host_of
-from pawl.simulator.process import SimPort
-lazy from pawl.simulator.world import World
+from pawl.simulator.surroundings import Surroundings
 
 LEASE_SECONDS = 15.0
 
@@ -21,7 +19,7 @@ class LeaseHolder:
 
 
 class Leases:
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: Surroundings) -> None:
         self._world = world
         self.writable = True
         """Whether pawl may write Leases in kube-system."""
@@ -59,16 +57,3 @@ class Leases:
             return ""
         machine = self._world.hosts[host]
         return f"{machine.hostname or host}_{machine.units[component].since:.3f}"
-
-
-class SimLeaderLeases(SimPort):
-    async def holder(self, component: str) -> str | None:
-        world = await self._call_api()
-        return world.leases.holder(component)
-
-    async def free(self, component: str, holder: str) -> bool:
-        world = await self._call_api()
-        freed = world.leases.free(component, holder)
-        if freed:
-            world.changed("free-lease", f"{component} of {host_of(holder)}")
-        return freed

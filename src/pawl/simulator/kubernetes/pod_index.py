@@ -3,8 +3,8 @@
 import heapq
 from collections import defaultdict
 
+from pawl.simulator.kubernetes.objects import SimPod
 from pawl.simulator.tracking import LogReader, Table
-lazy from pawl.simulator.kubernetes.pods import SimPod
 
 Owner = tuple[str, str]
 """The namespace and the "Kind/name" of a pod's controller."""

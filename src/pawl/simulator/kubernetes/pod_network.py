@@ -1,25 +1,11 @@
 """The simulated pod network check."""
 
-from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Sequence
 
-from pawl.core.model.pod_network import PATH_NAMES, NetworkPath, NodeResult
+from pawl.core.model.pod_network import PATH_NAMES, NodeResult
 from pawl.simulator.process import SimPort
 
 TEST_SECONDS = 2.0
-
-
-@dataclass
-class NetworkState:
-    """The faults of the simulated pod network, and the test pods that exist."""
-
-    broken_paths: Callable[[str], Collection[NetworkPath]] | None = None
-    """Returns the paths that currently fail from a node."""
-    obstacle: str | None = None
-    """Why no test pod can run."""
-    is_blocked: Callable[[str], bool] | None = None
-    """Returns whether a firewall keeps the API server from reading a node's pod logs."""
-    test_pods: list[str] = field(default_factory=list)
 
 
 class SimPodNetwork(SimPort):

@@ -8,17 +8,17 @@ from itertools import islice
 
 from pawl.core.model.conditions import Verdict
 from pawl.core.model.facts import markers
-from pawl.core.model.facts.cluster import Taint, Unread
-from pawl.core.model.facts.markers import LOAD_BALANCER_EXCLUSION
+from pawl.core.model.facts.cluster import Unread
 from pawl.core.model.kube.facts import AdmissionWebhook, PodShape
 from pawl.core.model.kube.owners import is_custom
 from pawl.core.model.kube.storage import StorageItem
 from pawl.core.ports.kube import EvictionResult, ReplicaStatus
+from pawl.simulator.kubernetes.objects import SimNode, SimPod
 from pawl.simulator.kubernetes.pod_index import Owner, PodIndex
-from pawl.simulator.tracking import Table, Tracked
+from pawl.simulator.machine import SimHost
+from pawl.simulator.surroundings import Surroundings
+from pawl.simulator.tracking import Table
 from pawl.simulator.virtual import count_from
-lazy from pawl.simulator.machine import SimHost
-lazy from pawl.simulator.world import World
 
 NODE_GRACE_SECONDS = 40.0
 """The node monitor grace period, after which a node without status reports becomes NotReady."""
@@ -28,72 +28,6 @@ POD_START = 1.3
 POD_END = 1.0
 PULL_SHARE = 0.05
 """The share of new pods that start late, because their node must pull the image."""
-
-
-@dataclass
-class SimNode(Tracked):
-    name: str
-    host: str
-    kubelet: str
-    kube_proxy: str
-    taints: list[Taint] = field(default_factory=list)
-    unschedulable: bool = False
-    cordoned_by: str = ""
-    scale_down_disabled: bool = False
-    volumes: int = 0
-    cpu: int = 64_000
-    last_report: float = 0.0
-    containerd: str = ""
-    boot_id: str = ""
-    zone: str = ""
-    uid: str = ""
-    instance_id: str = ""
-    manual_labels: tuple[str, ...] = ()
-    load_balancer_exclusion: str = ""
-    labels: dict[str, str] = field(default_factory=dict)
-    devices: dict[str, int] = field(default_factory=dict)
-
-    @property
-    def exclusion_label(self) -> dict[str, str]:
-        value = self.load_balancer_exclusion
-        return {LOAD_BALANCER_EXCLUSION: value} if value else {}
-
-
-@dataclass
-class OperatorBudget:
-    """A PDB for one pod that allows no eviction until the pod's Kubernetes operator relaxes it.
-
-    `allows` is called for each eviction request. If `denial` is set, a webhook rejects the request
-    with that message before the PDB is checked.
-    """
-
-    name: str
-    allows: Callable[[], bool]
-    denial: str = ""
-
-
-@dataclass
-class SimPod(Tracked):
-    namespace: str
-    name: str
-    uid: str
-    node: str
-    owner: str
-    ready_at: float
-    ends_at: float | None = None
-    priority: int = 0
-    primary: bool = False
-    revision: int = 0
-    cpu: int = 100
-    tolerant: bool = False
-    kept: str = ""
-    runs_to_completion: bool = False
-    running: bool = False
-    """Whether the pod's containers are running even though the pod is not Ready."""
-    waiting: str = ""
-    """The reason why its container cannot start, such as ImagePullBackOff."""
-    budget: OperatorBudget | None = None
-    workload: str = ""
 
 
 @dataclass
@@ -206,7 +140,7 @@ class DaemonSet:
 
 @dataclass
 class SimPods:
-    world: World
+    world: Surroundings
     nodes: Table[SimNode] = field(default_factory=Table)
     pods: Table[SimPod] = field(default_factory=Table)
     deployments: list[Deployment] = field(default_factory=list)

@@ -1,7 +1,6 @@
 """Simulated Services and APIServices, and the other objects of the application health check."""
 
-from dataclasses import dataclass
-lazy from collections.abc import Collection
+from collections.abc import Collection
 
 from pawl.core.model.facts.workloads import ApiService
 from pawl.core.model.kube import external_traffic
@@ -14,21 +13,12 @@ from pawl.core.ports.watch import (
     WatchedService,
     WatchKind,
 )
-lazy from pawl.simulator.world import World
-
-
-@dataclass
-class SimService:
-    """A Service for the pods of a workload ("namespace/Kind/name"). If `pods` is set, it selects
-    only the pods with these names, as the Service of a database's primary does."""
-
-    name: str
-    workload: str
-    pods: tuple[str, ...] | None = None
+from pawl.simulator.kubernetes.objects import SimService
+from pawl.simulator.world_state import WorldState
 
 
 def application_objects(
-    world: World, pods: Collection[Pod]
+    world: WorldState, pods: Collection[Pod]
 ) -> dict[WatchKind, dict[str, WatchedObject]]:
     """Return the cluster's controllers, Services, EndpointSlices and APIServices by kind."""
     objects: dict[WatchKind, dict[str, WatchedObject]] = {k: {} for k in CONTROLLER_KINDS.values()}
@@ -60,7 +50,7 @@ def application_objects(
     return objects
 
 
-def api_services(world: World) -> tuple[ApiService, ...]:
+def api_services(world: WorldState) -> tuple[ApiService, ...]:
     return tuple(
         ApiService(name=name, service=f"kube-system/Service/{name}", problem=problem)
         for name, problem in world.api_services.items()

@@ -22,7 +22,7 @@ from pawl.core.model.kube.facts import (
 )
 from pawl.core.model.kube.owners import HASH
 from pawl.simulator.kubernetes.pods import TEMPLATE
-lazy from pawl.simulator.world import World
+from pawl.simulator.world import World
 
 
 def _on_node(name: str) -> NodeTerm:
