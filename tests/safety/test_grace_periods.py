@@ -76,9 +76,10 @@ def scope_at(
     now: float, run: RunState, *active: str, plan: Plan = ANNOUNCED, state: ClusterState = STATE
 ) -> ComparisonScope:
     clock: Any = SimpleNamespace(now=lambda: now)
+    journal: Any = SimpleNamespace(view=lambda: run)
     unused: Any = None
     monitor = MetricCheckMonitor(
-        unused, plan, unused, clock, MetricChecksPolicy(), lambda: state, lambda: frozenset(active)
+        unused, plan, journal, clock, MetricChecksPolicy(), lambda: state, lambda: frozenset(active)
     )
     return monitor._scope(run)
 

@@ -34,17 +34,17 @@ status:
 apiVersion: storage.k8s.io/v1
 kind: CSINode
 metadata: {name: worker-1}
-spec: {drivers: [{name: disk.example, nodeID: x, allocatable: {count: 2}}]}
+spec: {drivers: [{name: ebs.csi.aws.com, nodeID: x, allocatable: {count: 2}}]}
 ---
 apiVersion: storage.k8s.io/v1
 kind: CSINode
 metadata: {name: worker-2}
-spec: {drivers: [{name: disk.example, nodeID: x, allocatable: {count: 2}}]}
+spec: {drivers: [{name: ebs.csi.aws.com, nodeID: x, allocatable: {count: 2}}]}
 ---
 apiVersion: storage.k8s.io/v1
 kind: CSINode
 metadata: {name: worker-3}
-spec: {drivers: [{name: disk.example, nodeID: x, allocatable: {count: 2}}]}
+spec: {drivers: [{name: ebs.csi.aws.com, nodeID: x, allocatable: {count: 2}}]}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -74,7 +74,7 @@ apiVersion: v1
 kind: PersistentVolume
 metadata: {name: v0}
 spec:
-  csi: {driver: disk.example}
+  csi: {driver: ebs.csi.aws.com}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -85,7 +85,7 @@ apiVersion: v1
 kind: PersistentVolume
 metadata: {name: v1}
 spec:
-  csi: {driver: disk.example}
+  csi: {driver: ebs.csi.aws.com}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -96,7 +96,7 @@ apiVersion: v1
 kind: PersistentVolume
 metadata: {name: v2}
 spec:
-  csi: {driver: disk.example}
+  csi: {driver: ebs.csi.aws.com}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -107,4 +107,4 @@ apiVersion: v1
 kind: PersistentVolume
 metadata: {name: v3}
 spec:
-  csi: {driver: disk.example}
+  csi: {driver: ebs.csi.aws.com}

@@ -35,17 +35,17 @@ status:
 apiVersion: storage.k8s.io/v1
 kind: CSINode
 metadata: {name: worker-1}
-spec: {drivers: [{name: disk.example, nodeID: x, allocatable: {count: 1}}]}
+spec: {drivers: [{name: ebs.csi.aws.com, nodeID: x, allocatable: {count: 1}}]}
 ---
 apiVersion: storage.k8s.io/v1
 kind: CSINode
 metadata: {name: worker-2}
-spec: {drivers: [{name: disk.example, nodeID: x, allocatable: {count: 1}}]}
+spec: {drivers: [{name: ebs.csi.aws.com, nodeID: x, allocatable: {count: 1}}]}
 ---
 apiVersion: storage.k8s.io/v1
 kind: CSINode
 metadata: {name: worker-3}
-spec: {drivers: [{name: disk.example, nodeID: x, allocatable: {count: 1}}]}
+spec: {drivers: [{name: ebs.csi.aws.com, nodeID: x, allocatable: {count: 1}}]}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -75,7 +75,7 @@ apiVersion: v1
 kind: PersistentVolume
 metadata: {name: v0}
 spec:
-  csi: {driver: disk.example}
+  csi: {driver: ebs.csi.aws.com}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -86,7 +86,7 @@ apiVersion: v1
 kind: PersistentVolume
 metadata: {name: v1}
 spec:
-  csi: {driver: disk.example}
+  csi: {driver: ebs.csi.aws.com}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -97,7 +97,7 @@ apiVersion: v1
 kind: PersistentVolume
 metadata: {name: v2}
 spec:
-  csi: {driver: disk.example}
+  csi: {driver: ebs.csi.aws.com}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -108,4 +108,4 @@ apiVersion: v1
 kind: PersistentVolume
 metadata: {name: v3}
 spec:
-  csi: {driver: disk.example}
+  csi: {driver: ebs.csi.aws.com}

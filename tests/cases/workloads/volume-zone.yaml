@@ -60,7 +60,7 @@ apiVersion: v1
 kind: PersistentVolume
 metadata: {name: v}
 spec:
-  csi: {driver: disk.example}
+  csi: {driver: ebs.csi.aws.com}
   nodeAffinity:
     required:
       nodeSelectorTerms: [{matchExpressions: [{key: topology.kubernetes.io/zone, operator: In, values: [zone-2]}]}]

@@ -18,7 +18,7 @@ OTHER_READERS = {
         core/adapters/artifacts/cache.py core/adapters/files.py core/adapters/store/file_lock.py
         core/verify/prober/process.py core/verify/prober/prober.py core/verify/prober/throttle.py
         infra/terraform_cli/observations.py postgres/prober.py rehearsal/preparation.py
-        simulator/storage.py""",
+        simulator/storage.py core/adapters/artifacts/packages/signed_indexes.py""",
     "output of a child process": """
         core/adapters/artifacts/packages/openpgp.py core/adapters/charts/helm_cli.py
         core/adapters/kubeadm/static_pods.py infra/kops/command.py
@@ -29,7 +29,7 @@ OTHER_READERS = {
         core/adapters/artifacts/packages/deb.py core/adapters/artifacts/packages/extraction.py
         core/adapters/artifacts/packages/repository.py core/adapters/artifacts/packages/rpm.py
         core/adapters/etcd/snapshot.py core/adapters/go_binary.py core/adapters/hosts/ssh.py
-        rehearsal/launcher.py rehearsal/processes.py""",
+        core/adapters/hosts/package_signatures.py rehearsal/launcher.py rehearsal/processes.py""",
 }
 NOT_FILES = re.compile(r"(os|tarfile|self|super\(\)|.*(Connection|_view|logins|tunnels))\.open")
 """Calls that return a descriptor, an archive or a connection."""

@@ -51,6 +51,7 @@ HOST_EXCEPTIONS = {
     "guard.sh": (1, "the cluster's API, without a proxy"),
     "reject_until_authorizing.sh": (1, "the local API server, without a proxy"),
     "stored.sh": (1, "dnf reads only its cache"),
+    "verify_apt_index.sh": (1, "apt reads only a local directory"),
 }
 
 

@@ -85,6 +85,7 @@ def test_only_the_planner_knows_how_step_ids_are_spelled() -> None:
     """`check` handles no plans, but has similar names of other things."""
     users = {path for path, text in sources().items() if ID_LITERAL.search(text)}
     assert {path for path in users if not path.startswith(("core/planning/", "check/"))} == {
+        "core/model/facts/certificates.py",  # kubeadm has a directory named etcd.
         "core/model/plan.py",  # Plans of earlier formats store their kind only in the IDs.
         "core/model/rollout.py",  # A docstring has the name of a rollout as an example.
     }

@@ -19,7 +19,7 @@ PORTS = {
         "kubeadm_state set_kubeadm_version set_etcd_tag bind_cluster_admins "
         "set_scale_down taint untaint restart_denial forced_restarts lease_holders "
         "set_load_balancer_exclusion check_pod delete_pod_copies eviction_denial "
-        "latest_warning replica_status cpu_utilization volumes_attached",
+        "latest_warning replica_status cpu_utilization volumes_attached destinations",
     ),
     "hosts": (
         hosts.Hosts,
@@ -32,7 +32,7 @@ PORTS = {
         hosts.Runtime,
         "stop",
         "stage checksums packaged_checksums capabilities has_image running_checksum flag_errors "
-        "switch record_kubelet set_flags start recover",
+        "switch record_kubelet set_flags start recover signature_error",
     ),
     "etcd": (
         etcd.Etcd,
