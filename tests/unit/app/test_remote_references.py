@@ -69,6 +69,7 @@ def test_metrics_server_confirms_labels_and_alerts(
         http = Http("Prometheus", url, config)
         found = await metrics_findings(config, PrometheusMetrics(http, config.labels), 1.0)
         await http.aclose()
+        assert not any(each.is_blocking for each in found)
         return [each.subject for each in found]
 
     assert anyio.run(subjects) == expected
@@ -96,3 +97,4 @@ def test_missing_programs_of_host_hooks_are_reported(tmp_path: Path) -> None:
     config, plan, state = run_virtual(planned())
     found = anyio.run(host_findings, config, plan, state, hosts)
     assert [each.subject for each in found] == [f"hooks[{n}].command" for n in (3, 4, 5)]
+    assert not any(each.is_blocking for each in found)

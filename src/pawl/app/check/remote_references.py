@@ -36,7 +36,8 @@ async def host_findings(
                         f"`{hook.command[0]}` is not a program on {name}, so the hook {hook.name} "
                         "would fail there, unless an earlier hook installs it."
                     )
-                    found.append(finding(Code.NAME_UNMATCHED, f"hooks[{index}].command", problem))
+                    setting = f"hooks[{index}].command"
+                    found.append(finding(Code.NAME_UNMATCHED, setting, problem, warn=True))
     return found
 
 
@@ -50,7 +51,7 @@ async def metrics_findings(
     with suppress(PawlError):
         if config.labels and not await server.query("count(up)", now):
             problem = "no `up` series has these labels, so the metric checks may have no data."
-            found.append(finding(Code.NAME_UNMATCHED, "metrics.labels", problem))
+            found.append(finding(Code.NAME_UNMATCHED, "metrics.labels", problem, warn=True))
         has_own_names = config.alertmanager and not defaults.issuperset(config.silenced_alerts)
         if has_own_names and (names := await server.alert_names()):
             rule = one_of(names | defaults, "alerting rule", "the intended alert is not silenced")
