@@ -344,6 +344,39 @@ async def test_obsolete_kubeadm_kubelet_config_maps_are_ignored(tmp_path: Path) 
     assert found == ["live/kube-system/ConfigMap/kubelet-config"]
 
 
+@pytest.mark.parametrize("kind", ["ValidatingAdmissionPolicy", "MutatingAdmissionPolicy"])
+async def test_admission_policy_that_the_upgrade_breaks_is_a_blocker(
+    tmp_path: Path, kind: str
+) -> None:
+    def policy(name: str, api: str, resource: str, **spec: object) -> dict[str, object]:
+        group, version = api.split("/")
+        rule = {"apiGroups": [group], "apiVersions": version.split(), "resources": [resource]}
+        return {
+            "metadata": {"name": name},
+            "spec": {"matchConstraints": {"resourceRules": [rule]}, **spec},
+        }
+
+    parameters = {"apiVersion": "batch/v1beta1", "kind": "CronJob"}
+    items = [
+        policy("bypassed", "batch/v1beta1", "cronjobs"),
+        policy("parameters", "batch/v1", "cronjobs", paramKind=parameters),
+        policy("current", "batch/v1beta1 v1", "cronjobs"),
+        policy("no-successor", "policy/v1beta1", "podsecuritypolicies"),
+        policy("already-bypassed", "extensions/v1beta1", "ingresses"),
+    ]
+    name, plural = "admissionregistration.k8s.io", f"{kind.lower()[:-1]}ies"
+    served = {"items": [*REST["items"], group(name, v1=[resource(plural, kind)])]}
+    page = {"apiVersion": f"{name}/v1", "kind": f"{kind}List", "items": items}
+    added = {"/apis": (200, served), f"/apis/{name}/v1/{plural}": (200, page)}
+    report, _ = await run_scan(tmp_path, routes() | added)
+    assert {f.name: f.severity for f in report.findings if f.kind == kind} == {
+        "bypassed": "blocker",
+        "parameters": "blocker",
+        "no-successor": "warning",
+        "already-bypassed": "info",
+    }
+
+
 async def test_conversion_webhook_shared_by_crds_is_checked_once(tmp_path: Path) -> None:
     calls = {"clientConfig": {"service": {"namespace": "a", "name": "convert"}}}
     crds = [

@@ -13,7 +13,7 @@ from pawl.check.lint.object_info import ObjectInfo
 from pawl.check.lint.versions import Versions
 from pawl.core.formats.yaml_node import Node, nodes_at
 from pawl.core.model.findings import Severity
-from pawl.core.release_data.rows import Api
+from pawl.core.release_data.rows import Api, minor_sort_key
 
 _TARGETS: dict[str, tuple[tuple[str, str], ...]] = {
     "HorizontalPodAutoscaler": (
@@ -203,7 +203,11 @@ class References:
         if found := unmatched_resources([_rule(rule) for rule in rules], self._versions):
             what = f"webhook {parent.text('name')}" if parent.text("name") else "the policy"
             message, line = found.describe(what, self._target), rules[found.first].line
-            yield info.finding("webhook-rule-removed", Severity.WARNING, message, line=line)
+            # From this version on, the requests for a resource bypass the rules.
+            minor = max((row.removed for row in found.bypassed), key=minor_sort_key, default="")
+            yield info.finding(
+                "webhook-rule-removed", Severity.WARNING, message, minor=minor, line=line
+            )
 
     def _quota(self, info: ObjectInfo, hard: Node) -> Iterator[LintFinding]:
         for name, node in hard.value.items() if isinstance(hard.value, dict) else ():

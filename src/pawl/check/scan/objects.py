@@ -206,8 +206,9 @@ def grade_full_object_finding(finding: LintFinding, verdicts: ApiVerdicts) -> Li
     graded as stale.
     """
     if not verdicts.is_already_effective(finding.minor):
-        # A manifest does not show whether its annotation still protects a pod. A live object does.
-        ends_protection = finding.code == "annotation-ignored" and verdicts.running
+        # A manifest does not show whether it still protects anything. A live object does.
+        is_protection = finding.code in ("annotation-ignored", "webhook-rule-removed")
+        ends_protection = is_protection and finding.minor and verdicts.running
         severity = Severity.BLOCKER if ends_protection else finding.severity
         return msgspec.structs.replace(
             finding, line=0, severity=severity, grade="proven", fixable=False

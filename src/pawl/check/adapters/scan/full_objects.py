@@ -4,11 +4,12 @@ Examples are a volume's plugin, an autoscaler's scale target and the kube-proxy 
 """
 
 import re
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 
 import msgspec
 
 from pawl.check.adapters.manifests.streams import documents_in
+from pawl.check.adapters.scan.discovery import Resource
 from pawl.check.lint.finding import LintFinding
 from pawl.check.lint.manifest_checker import ManifestChecker
 from pawl.check.scan.facts import LintedObjects, ScanFact, UnavailableSource
@@ -47,10 +48,22 @@ _LEGACY_KUBELET_CONFIG = re.compile(r"live/kube-system/ConfigMap/kubelet-config-
 never deletes. Since 1.25, kubeadm only reads `kubelet-config` (kubernetes/kubernetes#110327)."""
 
 
-async def read(client: KubeClient, checker: ManifestChecker) -> AsyncIterator[tuple[ScanFact, ...]]:
+def policy_rules(resources: Iterable[Resource]) -> dict[str, tuple[str, ...]]:
+    """Return the `RULES` for admission policies and their bindings. The version in which a cluster
+    serves them, if any, depends on its release and its feature gates."""
+    return {
+        each.path: ("webhook-rule-removed", "reference-removed")
+        for each in resources
+        if each.group == "admissionregistration.k8s.io" and "AdmissionPolicy" in each.kind
+    }
+
+
+async def read(
+    client: KubeClient, checker: ManifestChecker, paths: Mapping[str, tuple[str, ...]] = RULES
+) -> AsyncIterator[tuple[ScanFact, ...]]:
     """List objects from the cluster and yield the lint findings for each page. If a list request
     fails, yield an `UnavailableSource` record."""
-    for path, rules in RULES.items():
+    for path, rules in paths.items():
         try:
             async for _, body in client.paginate(path, msgspec.Raw, scan=True):
                 findings = tuple(f for f in _lint_page(body, checker) if f.code in rules)

@@ -145,7 +145,10 @@ class LiveScan:
             async with semaphore:
                 await self._list(resource, take)
 
+        policies = full_objects.policy_rules(chosen)
+        batches = full_objects.read(self._client, self._verdicts.checker, policies)
         async with asyncio.TaskGroup() as group:
+            group.create_task(_forward_batches(batches, take))
             for resource in chosen:
                 group.create_task(list_resource(resource))
 
