@@ -19,6 +19,8 @@ _ALIAS = re.compile(rb"\*(?<![^\s\[{,:?]\*)[\w-]")
 """Matches every alias, and some text in strings."""
 _OTHER_LINE_BREAK = re.compile("\r(?!\n)|\x85|\u2028|\u2029".encode())
 """The parser counts these as line breaks too, so an item could start after one."""
+_HEADER_LINE = re.compile(rb"""\n["']?(?:apiVersion|kind)\b""")
+_OPENING = re.compile(rb"""["'\[{]""")
 _PLACEHOLDER = "omitted by pawl"
 
 
@@ -67,6 +69,7 @@ def read_list(
                 and not should_parse(seen.api_version, seen.kind, document)
                 and not _ALIAS.search(item)
                 and has_valid_syntax(item)
+                and not _has_enclosed_header(document)
             ):
                 items.append(SkippedItem(seen.api_version, seen.kind, line))
             else:
@@ -75,6 +78,12 @@ def read_list(
     except Unparsable, ValueError:  # A part that is not exactly one document is a ValueError.
         return None
     return items
+
+
+def _has_enclosed_header(document: bytes) -> bool:
+    """Return whether an apiVersion or kind line is part of a quoted string or a flow collection."""
+    prefixes = (document[: line.start()] for line in _HEADER_LINE.finditer(document))
+    return any(_OPENING.search(text) and not has_valid_syntax(text) for text in prefixes)
 
 
 def _is_plain_list(outer: Node) -> bool:

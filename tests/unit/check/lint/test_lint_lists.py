@@ -77,6 +77,8 @@ FRAGMENTS = [
 @settings(max_examples=400, deadline=None, derandomize=True)
 @given(st.lists(st.tuples(st.integers(0, 16), st.sampled_from(FRAGMENTS)), max_size=4))
 @example([(4, b"    text")])
+@example([(3, b'  note: "open'), (5, b'  more: closed"')])
+@example([(3, b"  note: [open,"), (5, b"  ]")])
 def test_an_irregular_or_broken_list_has_the_results_of_a_full_parse(insertions) -> None:
     lines = as_list([SERVICE, CRONJOB, SERVICE]).split(b"\n")
     for position, fragment in insertions:
