@@ -220,6 +220,8 @@ PENDING = "#!/bin/sh\necho Reboot is required to fully utilize these updates.; e
         ({}, "no"),
         ({"run/reboot-required": ""}, "yes"),
         ({"run/reboot-needed": ""}, "yes"),
+        ({"run/systemd/shutdown/scheduled": "USEC=1\nMODE=reboot"}, "yes"),
+        ({"run/systemd/shutdown/scheduled": "USEC=1\nMODE=dry-reboot"}, "no"),
         ({"boot/vmlinuz-6.1.0-10": "x"}, "yes"),
         ({"boot/vmlinuz-6.1.0-8": "x"}, "no"),
         (ROCKY | {"bin/dnf": PENDING}, "yes"),

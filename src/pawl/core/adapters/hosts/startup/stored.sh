@@ -13,7 +13,7 @@ section() { printf '\n@%s\n' "$1"; }
 
 # Prints "yes" or "no", or nothing if the distribution does not record whether a reboot is required.
 pending_reboot() {
-	if [ -e run/reboot-required ] || [ -e run/reboot-needed ] || [ -n "$new_kernel" ]; then # Ubuntu and Flatcar, SUSE
+	if is_reboot_scheduled || [ -e run/reboot-required ] || [ -e run/reboot-needed ] || [ -n "$new_kernel" ]; then # Ubuntu and Flatcar, SUSE
 		echo yes
 	elif grep -Eqs '^ID(_LIKE)?=.*(debian|ubuntu|flatcar|suse)' etc/os-release; then
 		echo no
@@ -31,10 +31,11 @@ pending_reboot() {
 	fi
 }
 
+is_reboot_scheduled() { grep -Eqs '^MODE=(reboot|kexec)' run/systemd/shutdown/scheduled; }
+
 # Prints "yes" if a reboot is scheduled, as by dnf-automatic, or if unattended-upgrades may start one.
 automatic_reboot() {
-	if grep -qs '^MODE=reboot' run/systemd/shutdown/scheduled ||
-		[ "$(apt-config shell on Unattended-Upgrade::Automatic-Reboot/b)" = "on='true'" ]; then
+	if is_reboot_scheduled || [ "$(apt-config shell on Unattended-Upgrade::Automatic-Reboot/b)" = "on='true'" ]; then
 		echo yes
 	fi
 }
