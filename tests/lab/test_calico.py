@@ -107,6 +107,7 @@ def assert_versions(cluster: Calico, kubernetes: str) -> None:
 def test_calico_is_upgraded_although_the_policy_blocks_the_network_check(
     cluster: Calico, pawl: Pawl
 ) -> None:
+    pawl("check", "waive", "PAWL-A015", "add-on *", "--reason", "the lab does not need the value")
     pawl.plan(f"--to={OLD}", "--etcd=keep")
     with without_outage(cluster):
         run = PawlRun(pawl)

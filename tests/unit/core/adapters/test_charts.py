@@ -32,6 +32,12 @@ def test_only_values_that_the_new_chart_ignores_are_reported(
         assert list(removed_values(values, old, new)) == expected
 
 
+def test_removed_value_that_repeats_the_old_default_is_not_reported() -> None:
+    old = ChartSource({"a": {"b": 0, "c": 0}, "d": {"e": 0}, "f": "x"}, "")
+    values = {"a": {"b": 0}, "d": {"e": 1}, "f": "x"}
+    assert list(removed_values(values, old, ChartSource({}, ""))) == ["d"]
+
+
 def test_defaults_include_aliased_subcharts(tmp_path: Path) -> None:
     files = {
         "Chart.yaml": {"dependencies": [{"name": "redis", "alias": "cache"}]},

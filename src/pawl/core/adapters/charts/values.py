@@ -84,7 +84,8 @@ def _merge(base: dict[str, Any], overrides: dict[str, Any]) -> dict[str, Any]:
 def removed_values(
     values: object, old: ChartSource, new: ChartSource, parent: Key = ()
 ) -> Iterator[str]:
-    """Yield the keys in `values`, such as "a.b", that the old chart has and the new one lacks."""
+    """Yield the keys in `values`, such as "a.b", that change a default of the old chart, and that
+    the new one lacks."""
     if not isinstance(values, dict):
         return
     for name, value in values.items():
@@ -92,4 +93,6 @@ def removed_values(
         if new.has_value(key):
             yield from removed_values(value, old, new, key)
         elif old.has_value(key) and not (parent and new.is_free_form(parent)):
-            yield ".".join(key)
+            default = {name: old.default(key)}
+            if _merge(default, {name: value}) != default:
+                yield ".".join(key)

@@ -11,7 +11,6 @@ from pawl.core.model.plural import abbreviate
 from pawl.core.model.version import Minor, Version
 from pawl.core.preflight.checks.facts import Exempt, Facts, check
 from pawl.core.rules.add_ons import Schedule, served_minors, unfinished_remedy
-from pawl.core.rules.removed import security_remedy
 
 
 @check(Exempt.SYMPTOM)
@@ -188,9 +187,8 @@ def chart_findings(workload: str, preview: ChartPreview) -> Iterator[Finding]:
     if preview.removed_values:
         keys = ", ".join(preview.removed_values)
         message = f"sets values that chart {chart.version} no longer has: {keys}."
-        remedy = "Find their replacements in the vendor's upgrade notes."
-        warn = chart.is_rollback or not any(map(security_remedy, preview.removed_values))
-        yield finding(Code.CHART_VALUE_REMOVED, subject, message, remedy, warn=warn)
+        remedy = "Add their replacements from the vendor's upgrade notes to the release's values."
+        yield finding(Code.CHART_VALUE_REMOVED, subject, message, remedy, warn=chart.is_rollback)
     yield from _edit_findings(subject, preview)
     yield from _crd_findings(subject, preview)
 
