@@ -1,7 +1,7 @@
 """Check the ClusterConfiguration in the kubeadm-config ConfigMap.
 
-`kubeadm upgrade` reads this configuration in the middle of a run, so it is validated for every plan
-that runs that command.
+kubeadm reads this configuration in the middle of a run, so it is validated for every plan that
+uses kubeadm.
 """
 
 from collections.abc import Iterator
@@ -79,7 +79,7 @@ def check_present(text: str) -> Iterator[Finding]:
         yield finding(
             Code.FILE_MISSING,
             "ConfigMap kube-system/kubeadm-config",
-            f"contains no {KIND}, which `kubeadm upgrade` requires.",
+            f"contains no {KIND}, which kubeadm requires.",
         )
 
 

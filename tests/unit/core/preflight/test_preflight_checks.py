@@ -375,7 +375,7 @@ CASES: list[tuple[str, Severity | None, Callable[[], ClusterState], Target]] = [
     ),
     ("C017", B, host("worker-1", api_server_urls={"kubelet": "https://198.18.0.4:6443"}), TARGET),
     ("C017", W, cluster, TARGET),
-    ("H014", B, host("cp-1", missing={"/etc/kubernetes/admin.conf": "kubeadm"}), TARGET),
+    ("H014", W, host("cp-1", missing={"/etc/kubernetes/admin.conf": "kubeadm"}), TARGET),
     ("H014", B, host("cp-1", missing={"/pki/sa.key": "kube-apiserver"}), Target(etcd="3.6.14")),
     ("H051", B, pods_in("isulad://2.1.5"), TARGET),
     ("C020", B, with_stray_manifest, TARGET),
@@ -609,12 +609,11 @@ def test_kubelet_that_uses_the_endpoint_shares_its_announced_downtime() -> None:
     ("key", "is_rollback", "severity"),
     [
         ("encryption.enabled", False, B),
-        ("webhook.tls", False, B),
         ("encryption.enabled", True, W),
-        ("kubeletVolumePluginPath", False, W),
+        ("networkPolicy.enabled", False, B),
     ],
 )
-def test_removed_chart_value_blocks_only_if_it_protects_something(
+def test_removed_chart_value_blocks_only_an_upgrade(
     key: str, is_rollback: bool, severity: Severity
 ) -> None:
     chart = PlannedChart(version="2.0.0", kubernetes="1.37.0", is_rollback=is_rollback)

@@ -24,7 +24,7 @@ class StartupProblem(msgspec.Struct, frozen=True, kw_only=True):
     """A condition on a host that would make a component's next start fail.
 
     Attributes:
-        component: The component, or "kubeadm" for a file that `kubeadm upgrade` reads.
+        component: The component, or "kubeadm" for a file that only kubeadm reads.
         path: The file on the host that is broken or that defines the setting.
         detail: The observed condition, as part of a sentence.
         warning: If set, the problem is only a warning, and this describes its effect.

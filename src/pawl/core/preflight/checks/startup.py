@@ -49,12 +49,12 @@ def _restart_test(facts: Facts) -> Callable[[Host, str], bool]:
     upgraded = {node.host or node.name for node in facts.state.nodes if node.name in names}
 
     def restarts(host: Host, component: str) -> bool:
-        if component not in (*WORKER, "kubeadm"):
+        if component == "kubeadm":  # It renews certificates even if it cannot use admin.conf.
+            return False
+        if component not in WORKER:
             return True
         if not facts.touches_nodes:
             return component == "kubelet" and host.name in upgraded
-        if component == "kubeadm":
-            return True
         if host.group:
             return False
         if component == "kubelet":
@@ -143,7 +143,8 @@ def files(facts: Facts) -> Iterator[Finding]:
         for problem in broken.values():
             effect, remedy = f"{problem.component} would not start again", "Restore the file."
             if problem.component == "kubeadm":
-                effect, remedy = "`kubeadm upgrade` would fail", _ADMIN_REMEDY
+                effect = "kubeadm would renew certificates with its default settings"
+                remedy = _ADMIN_REMEDY
             elif problem.warning:
                 effect = problem.warning
             yield finding(
