@@ -36,6 +36,8 @@ def test_dry_run_makes_the_same_changes_as_a_real_run() -> None:
     plan, state, cluster = run_virtual(observe())
     result, predicted, violations = simulate_run(plan, state, cluster.config)
     assert (result.outcome, violations) == ("done", ()), result.why
+    assert state.budgets
+    assert not {c.verb for c in predicted} & {"evict", "restart", "allow-unhealthy"}
     counted = {c.identity for c in predicted if c.verb not in NONDETERMINISTIC_VERBS}
     assert counted == set(count_changes(run_virtual(real())))
     assert state.member("etcd-1").version == "3.5.33"  # type: ignore[union-attr]

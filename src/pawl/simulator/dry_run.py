@@ -2,7 +2,8 @@
 
 A dry run uses the same runner, decisions, executors and fence as a real run; only the ports are
 simulated. Its output therefore shows what a real run would do to a cluster in this state. It cannot
-predict problems that the model lacks, such as a slow disk or a missing image.
+predict problems that the model lacks, such as a slow disk or a missing image. The copy has no pods,
+because the observed state does not contain them. The plan predicts the drains from the real ones.
 """
 
 from collections.abc import Collection
@@ -27,7 +28,6 @@ from pawl.simulator.cluster import SimCluster
 from pawl.simulator.etcd import Member
 from pawl.simulator.group import SimGroup
 from pawl.simulator.kubernetes.objects import SimNode
-from pawl.simulator.kubernetes.pods import Deployment
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.machine import SimHost, Unit, release_checksums
 from pawl.simulator.virtual import EPOCH, run_virtual
@@ -125,15 +125,7 @@ def simulate_cluster(
             simulated = world.add_ons[add_on.workload]
             simulated.helm = replace(helm, owner="", status="deployed")
             simulated.images = (("chart", f"chart:{helm.version}"),)
-    world.pods.deployments.extend(
-        Deployment(
-            namespace=b.namespace, name=b.name, replicas=b.expected, minimum=b.desired_healthy
-        )
-        for b in state.budgets
-    )
     world.settle()
-    for pod in world.pods.pods.values():
-        pod.ready_at = EPOCH
     world.violations.clear()
     return cluster
 

@@ -183,7 +183,7 @@ async def run(
         pawl run                      # the unfinished run or the approved plan
         pawl run 4f2a91c0             # a plan by digest
         pawl run plan.json --no-wait  # exit with 1 if an approval is missing
-        pawl run 4f2a91c0 --dry-run   # list every change without making it
+        pawl run 4f2a91c0 --dry-run   # list the changes without making them
         pawl run --prepare            # stage binaries and images, restart nothing
         pawl run -o json              # one event per line
         pawl run --now CVE-2027-1234  # outside of policy.window, with a reason
@@ -332,6 +332,8 @@ def print_dry_run(result: DryRunResult, output: str) -> int:
         return code
     for change in result.changes:
         print(f"{format_duration(change.at - start):>8}  {change.verb:<18} {change.target}")
+    if any(change.verb == "cordon" for change in result.changes):
+        print("Drains are not listed, because a dry run does not simulate the cluster's pods.")
     for violation in result.violations:
         print(f"would violate: {violation}")
     print(f"{result.ended.outcome}: {result.ended.why} {describe_changes(None)}")
