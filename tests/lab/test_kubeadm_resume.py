@@ -23,6 +23,7 @@ from support.lab.health import wait_until_healthy
 from support.lab.journal_checks import may_fail
 from support.lab.kubeadm import PROBES, assert_killed_upgrade_resumes, images
 from support.lab.machines import LabMaker, ssh
+from support.lab.operations import ListedPlan
 from support.lab.pawl_process import Event, PawlRun
 from support.versions import NEW, OLD
 
@@ -43,7 +44,15 @@ def lab(lab_maker: LabMaker) -> Lab:
     return lab
 
 
-def test_killed_upgrade_resumes_without_losing_writes_or_requests(lab: Lab, tmp_path: Path) -> None:
+@pytest.fixture(scope="module")
+def upgrades() -> list[ListedPlan]:
+    """Return the upgrades that this module's tests have completed."""
+    return []
+
+
+def test_killed_upgrade_resumes_without_losing_writes_or_requests(
+    lab: Lab, tmp_path: Path, upgrades: list[ListedPlan]
+) -> None:
     """Each etcd member restarts with its kubelet. The fault suites cover etcd upgrades."""
     cluster = Cluster(lab, tmp_path)
     pawl = initialized_pawl(
@@ -53,8 +62,13 @@ def test_killed_upgrade_resumes_without_losing_writes_or_requests(lab: Lab, tmp_
         load_balancer={"drain_timeout": 4},
         probes=PROBES,
     )
-    assert_killed_upgrade_resumes(cluster, pawl, NEW, etcd="keep")
+    upgrades.append(assert_killed_upgrade_resumes(cluster, pawl, NEW, etcd="keep"))
     assert images(cluster, "kube-system", "k8s-app=kube-proxy") == {f"kube-proxy:v{NEW}"}
+
+
+def test_plan_lists_every_changing_host_command(upgrades: list[ListedPlan]) -> None:
+    assert upgrades, "this test needs the upgrade of the previous one"
+    upgrades[0].assert_covers_run()
 
 
 def publish_bad_etcd_image(cluster: Cluster) -> None:

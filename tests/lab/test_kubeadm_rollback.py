@@ -15,6 +15,7 @@ from support.lab.fault_injection import Cluster
 from support.lab.health import wait_until_healthy
 from support.lab.kubeadm import KUBECTL, assert_runs
 from support.lab.machines import LabMaker
+from support.lab.operations import ListedPlan
 from support.lab.pawl_process import Event, Pawl, PawlRun
 from support.lab.version_results import assert_no_user_impact, record
 
@@ -85,6 +86,7 @@ def test_completed_upgrade_is_rolled_back_without_loss(
         second.digest = plan["digest"]
         announced = {(f["code"], f["subject"]) for f in plan["findings"] if "-B" in f["code"]}
         second("approve", second.digest)
+        listed = ListedPlan.read(second.config, second.digest)
         killed = PawlRun(second)
         assert any(map(is_api_server_stop, killed.events(RUN_SECONDS))), killed.diagnostics()
         killed.kill()
@@ -111,3 +113,4 @@ def test_completed_upgrade_is_rolled_back_without_loss(
     measured = second.measured()
     assert_no_user_impact(measured)
     record(f"rollback-{'-'.join(minors)}", "kubeadm", before, after, measured, "killed once")
+    listed.assert_covers_run()

@@ -43,6 +43,7 @@ async def test_plan_counts_the_objects_and_details_show_their_diffs() -> None:
     assert "spec.replicas" not in drill.out
     assert await drill.pawl(f"plan --to {NEW} --details") == 0
     assert f"  {SUBJECT}\n    - spec.replicas: 30\n    + spec.replicas: 60\n" in drill.out
+    assert "    systemctl stop kubelet.service\n" in drill.out
 
 
 @virtual

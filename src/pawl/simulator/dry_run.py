@@ -6,7 +6,8 @@ predict problems that the model lacks, such as a slow disk or a missing image. T
 because the observed state does not contain them. The plan predicts the drains from the real ones.
 """
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -24,13 +25,14 @@ from pawl.core.model.run_state import RunState
 from pawl.core.model.settings.config import Config
 from pawl.core.model.version import Minor
 from pawl.core.scheduling.scheduling import OVERRIDE_APPROVAL
-from pawl.simulator.cluster import SimCluster
+from pawl.simulator.cluster import SimCluster, SimSession
 from pawl.simulator.etcd import Member
 from pawl.simulator.group import SimGroup
 from pawl.simulator.kubernetes.objects import SimNode
 from pawl.simulator.kubernetes.rollout import SimAddOn
 from pawl.simulator.machine import SimHost, Unit, release_checksums
 from pawl.simulator.virtual import EPOCH, run_virtual
+from pawl.simulator.world import World
 from pawl.simulator.world_state import BalancerEntry, Change
 
 RUN = "dry-run"
@@ -173,41 +175,51 @@ def _with_publish_commands(plan: Plan, config: Config) -> tuple[Plan, Config]:
     return replace(plan, steps=tuple(steps)), replace(config, groups=groups)
 
 
+def prepare_run(
+    plan: Plan, state: ClusterState, config: Config
+) -> tuple[World, SimSession, Callable[[], Runner]]:
+    """Return a simulated copy of the cluster, a session for it, and a function that creates the
+    plan's runner. Must be called inside a virtual loop."""
+    plan, config = _with_publish_commands(plan, config)
+    # The simulated workers would be healthy, so those that a run leaves out are omitted.
+    excluded = exclusion(plan, RunState(), state, config.policy)
+    cluster = simulate_cluster(excluded.apply(state), config, plan.binaries)
+    for action in (s.action for s in plan.steps if isinstance(s.action, InstallAddOn)):
+        if (found := cluster.world.add_ons.get(action.workload)) and (helm := found.helm):
+            found.helm = replace(helm, charts=(helm.charts or {}) | action.charts)
+    for update in (s.action for s in plan.steps if isinstance(s.action, ApplyCrds)):
+        if found := cluster.world.add_ons.get(update.workload):
+            found.chart_crds[update.chart] = update.names
+    for name in sorted({OVERRIDE_APPROVAL, *(s.approval for s in plan.steps if s.approval)}):
+        # A real run would wait here for an operator's approval or a maintenance window.
+        given = Approved(at=EPOCH, run=RUN, digest=plan.digest, name=name, by=RUN)
+        cluster.journal.append(given)
+    for w in (w for w in excluded.unavailable if w.node in plan.source.cordoned):
+        why = f"It {w.problem}."
+        cluster.journal.append(
+            Quarantined(at=EPOCH, run=RUN, step="", node=w.node, host=w.host, why=why)
+        )
+    session = cluster.session(RUN)
+    runner = partial(
+        Runner,
+        executor=pawl.core.steps,
+        ports=session,
+        plan=plan,
+        run=RUN,
+        holder=RUN,
+        known_dead=lambda _: True,
+        lock=cluster.lock,
+    )
+    return cluster.world, session, runner
+
+
 def simulate_run(
     plan: Plan, state: ClusterState, config: Config
 ) -> tuple[RunEnded, tuple[Change, ...], tuple[str, ...]]:
     """Run the plan in the simulator. Returns its outcome, changes and invariant violations."""
-    plan, config = _with_publish_commands(plan, config)
 
     async def run() -> tuple[RunEnded, tuple[Change, ...], tuple[str, ...]]:
-        # The simulated workers would be healthy, so those that a run leaves out are omitted.
-        excluded = exclusion(plan, RunState(), state, config.policy)
-        cluster = simulate_cluster(excluded.apply(state), config, plan.binaries)
-        for action in (s.action for s in plan.steps if isinstance(s.action, InstallAddOn)):
-            if (found := cluster.world.add_ons.get(action.workload)) and (helm := found.helm):
-                found.helm = replace(helm, charts=(helm.charts or {}) | action.charts)
-        for update in (s.action for s in plan.steps if isinstance(s.action, ApplyCrds)):
-            if found := cluster.world.add_ons.get(update.workload):
-                found.chart_crds[update.chart] = update.names
-        for name in sorted({OVERRIDE_APPROVAL, *(s.approval for s in plan.steps if s.approval)}):
-            # A real run would wait here for an operator's approval or a maintenance window.
-            given = Approved(at=EPOCH, run=RUN, digest=plan.digest, name=name, by=RUN)
-            cluster.journal.append(given)
-        for w in (w for w in excluded.unavailable if w.node in plan.source.cordoned):
-            why = f"It {w.problem}."
-            cluster.journal.append(
-                Quarantined(at=EPOCH, run=RUN, step="", node=w.node, host=w.host, why=why)
-            )
-        runner = Runner(
-            executor=pawl.core.steps,
-            ports=cluster.session("dry-run"),
-            plan=plan,
-            run=RUN,
-            holder="dry-run",
-            known_dead=lambda _: True,
-            lock=cluster.lock,
-        )
-        ended = await runner.run()
-        return ended, tuple(cluster.world.changes), tuple(cluster.world.violations)
+        world, _, runner = prepare_run(plan, state, config)
+        return await runner().run(), tuple(world.changes), tuple(world.violations)
 
     return run_virtual(run())

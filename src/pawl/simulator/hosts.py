@@ -340,6 +340,7 @@ class SimRuntime(SimPort):
             )
         checksums = {f.name: f.sha256 for f in files}
         lost = (host, component, version) in world.lost_images
+        found.unstaged.discard((component, version))
         if found.staged.setdefault(component, {}).get(version) != checksums or lost:
             if not found.disk_free:
                 raise StepFailed(f"{target} could not be staged: No space left on device")
@@ -350,6 +351,11 @@ class SimRuntime(SimPort):
 
     async def checksums(self, host: str, component: str, version: str) -> FileChecksums:
         _, found = await self._hosts.reach(host)
+        if (component, version) in found.unstaged:
+            # Only a running container shows the files of an image.
+            is_stopped_pod = component in found.pods and not found.units[component].up
+            if is_stopped_pod or self.delivery(component) == "packages":
+                return {}
         return found.staged.get(component, {}).get(version, {})
 
     async def packaged_checksums(self, host: str, component: str, version: str) -> FileChecksums:

@@ -97,6 +97,9 @@ class SimHost:
     notes: dict[str, dict[str, str]] = field(default_factory=dict)
     """The value of `Host.notes`, by the cluster's fencing token file."""
     staged: dict[str, dict[str, FileChecksums]] = field(default_factory=dict)
+    unstaged: set[tuple[str, str]] = field(default_factory=set)
+    """The (component, version) pairs in `staged` that are only installed, from an image or a
+    package, and have no copy in `layout.root`."""
     current: dict[str, str] = field(default_factory=dict)
     flags: dict[str, tuple[str, ...]] = field(default_factory=dict)
     grace: dict[str, float] = field(default_factory=dict)

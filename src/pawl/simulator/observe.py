@@ -148,7 +148,9 @@ def observe_host(world: WorldState, name: str, clock_offset: float) -> Host:
                 component=c,
                 running_version=u.version if u.up else "",
                 selected_version=host.current.get(c, ""),
-                staged=dict(host.staged.get(c, {})),
+                staged={
+                    v: f for v, f in host.staged.get(c, {}).items() if (c, v) not in host.unstaged
+                },
                 flags=host.flags.get(c, ()),
                 state=u.state,
                 restarts=u.restarts,

@@ -10,6 +10,7 @@ import yaml
 from pawl.core.model.version import Minor
 from support.lab.fault_injection import Cluster
 from support.lab.health import wait_until_healthy
+from support.lab.operations import ListedPlan
 from support.lab.pawl_process import Event, Pawl, PawlRun
 from support.lab.version_results import assert_no_user_impact
 
@@ -71,10 +72,15 @@ def is_second_member_stop(event: Event) -> bool:
     )
 
 
-def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str, etcd: str) -> None:
-    """Upgrade to `target`, kill pawl while an etcd member is down, resume, and check the result."""
+def assert_killed_upgrade_resumes(
+    cluster: Cluster, pawl: Pawl, target: str, etcd: str
+) -> ListedPlan:
+    """Upgrade to `target`, kill pawl while an etcd member is down, resume, and check the result.
+
+    Returns the plan's list of operations, from before the run.
+    """
     before = pawl.complete_status()
-    pawl.plan("--to", target, "--etcd", etcd)
+    listed = ListedPlan.read(pawl.config, pawl.plan("--to", target, "--etcd", etcd))
     with cluster.api_user():
         killed = PawlRun(pawl)
         assert killed.kill_at(is_second_member_stop), killed.diagnostics()
@@ -104,3 +110,4 @@ def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str, etc
     assert set(done.values()) == {1}, done.most_common(3)
 
     assert_no_user_impact(pawl.measured())
+    return listed

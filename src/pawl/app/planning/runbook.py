@@ -9,16 +9,24 @@ from pawl.app.wiring import open_session
 from pawl.check.inventory.facts import InventoryFacts
 from pawl.check.ports.scan import AuditLogs
 from pawl.core.model.errors import PawlError, Refused
+from pawl.core.model.operations import HostOperations
 from pawl.core.model.plan import Plan
 from pawl.core.report.runbook import render_refusal, render_runbook
 
 
-async def export_runbook(path: Path | None, outcome: Plan | Refused, *, offline: bool) -> str:
+async def export_runbook(
+    path: Path | None,
+    outcome: Plan | Refused,
+    operations: HostOperations | None = None,
+    *,
+    offline: bool,
+) -> str:
     """Return the runbook of a plan, or the remaining work if the plan was refused.
 
     Args:
         path: The cluster's pawl.yaml, or None for the default.
         outcome: The result of planning.
+        operations: What the plan does on each host.
         offline: Whether the plan was made from a saved state. Only the ownership file is then used.
 
     Raises:
@@ -34,7 +42,7 @@ async def export_runbook(path: Path | None, outcome: Plan | Refused, *, offline:
     if isinstance(outcome, Refused):
         text = render_refusal(config.cluster, outcome, find_owner)
     else:
-        text = render_runbook(outcome, find_owner, await installed_kubectl(config))
+        text = render_runbook(outcome, find_owner, await installed_kubectl(config), operations)
     if offline:
         return (
             f"> For review only. To create a plan that you can run, omit `--from-state`.\n\n{text}"

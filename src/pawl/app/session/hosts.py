@@ -101,13 +101,14 @@ class HostSession(LocalSession):
 
     @cached_property
     def runtime(self) -> Runtime:
-        config, balancer = self.config, self.config.load_balancer
+        config = self.config
         arguments = self.hosts, config.layout, config.policy.timeouts
         packages = bool(config.artifacts.containerd_packages)
         if config.layout.kind != "kubeadm":
             return Units(*arguments, containerd_packages=packages)
-        port = config.api.port if balancer and balancer.kind == "local" else 0
-        return StaticPods(*arguments, containerd_packages=packages, proxied_port=port)
+        return StaticPods(
+            *arguments, containerd_packages=packages, proxied_port=config.proxied_port
+        )
 
     @cached_property
     def flag_validator(self) -> FlagValidator:

@@ -20,6 +20,7 @@ from pawl.core.adapters.files import write_atomic
 from pawl.core.model import similar_findings
 from pawl.core.model.errors import PawlError, Refused
 from pawl.core.model.findings import Trait
+from pawl.core.model.operations import HostOperations
 from pawl.core.model.plan import Plan, encode
 from pawl.core.model.settings.hooks import RebootPolicy
 from pawl.core.planning import overview, render
@@ -29,6 +30,7 @@ from pawl.output.wrapping import print_error, wrap
 lazy from pawl.app.operator_commands import record_plan_author
 lazy from pawl.app.planning.goal import Goal
 lazy from pawl.app.planning.kubectl import installed_kubectl
+lazy from pawl.app.planning.operations import observe_operations
 lazy from pawl.app.planning.plan import plan as create_plan
 lazy from pawl.app.planning.plan import plan_for_state
 lazy from pawl.app.planning.runbook import export_runbook
@@ -78,7 +80,7 @@ DefragmentEtcd = Annotated[
     bool, SWITCH, Parameter(help="Defragment the etcd members, one at a time.")
 ]
 Details = Annotated[
-    bool, SWITCH, Parameter(help="Also show every finding, step, diff, release note and checksum.")
+    bool, SWITCH, Parameter(help="Also show every finding, step, diff, checksum and host command.")
 ]
 
 
@@ -140,6 +142,13 @@ def print_text(text: str, *, wrapped: bool = True) -> None:
     console = terminal.console(soft_wrap=True)
     for line in text.splitlines():
         console.print(wrap(line, console.width) if wrapped else line, style=_style(line))
+
+
+def print_operations(operations: HostOperations) -> None:
+    """Print what a plan does on each host. Commands are not wrapped."""
+    if lines := render.host_operations(operations):
+        print_text("\n".join(lines), wrapped=False)
+        print()
 
 
 async def plan_live(
@@ -247,7 +256,7 @@ def plan(
     For example:
 
         pawl plan --to 1.37
-        pawl plan --to 1.37 --etcd 3.6 --details        # every step and checksum
+        pawl plan --to 1.37 --etcd 3.6 --details        # every step and host command
         pawl plan --to 1.37 --only nodes -o json
         pawl plan --to 1.37 -o markdown > runbook.md    # for a change ticket
         pawl plan --to 1.37 --containerd 2.2.0          # one drain for both
@@ -302,15 +311,29 @@ def plan(
     except OSError as error:
         raise PawlError(f"{out or from_state}: {error.strerror}") from error
     if output == "markdown":
-        return journal.exit_code(_print_runbook(new_plan, config, from_state))
+        operations = _operations(config, new_plan, from_state)
+        return journal.exit_code(_print_runbook(new_plan, config, from_state, operations))
     if print_plan(new_plan, output, details=details) and output in ("text", "table"):
+        if details and output == "text":
+            print_operations(_operations(config, new_plan, from_state))
         print(next_hint)
     return journal.exit_code()
 
 
-def _print_runbook(outcome: Plan | Refused, config: Path | None, from_state: Path | None) -> int:
+def _operations(given: Path | None, plan: Plan, saved: Path | None) -> HostOperations:
+    if saved:
+        return HostOperations(gap="It needs a plan from the live cluster.")
+    return run_in_loop(observe_operations(given, plan), given)
+
+
+def _print_runbook(
+    outcome: Plan | Refused,
+    config: Path | None,
+    from_state: Path | None,
+    operations: HostOperations | None = None,
+) -> int:
     """Print a plan or its refusal as Markdown, and return the exit code."""
-    export = export_runbook(config, outcome, offline=from_state is not None)
+    export = export_runbook(config, outcome, operations, offline=from_state is not None)
     print_markdown(run_in_loop(export, config))
     return refusal_code(outcome) if isinstance(outcome, Refused) else 0
 

@@ -9,6 +9,7 @@ from cyclopts import Parameter
 
 from pawl.app import wiring
 from pawl.app.operator_commands import record_plan_author
+from pawl.app.planning.operations import list_operations
 from pawl.app.reporting.notifications import run_notifications
 from pawl.app.reporting.report import report_on
 from pawl.app.rollback import run_rollback
@@ -19,7 +20,7 @@ from pawl.app.runs.earlier_runs import unaccepted_failure
 from pawl.app.snapshots import etcd_restore
 from pawl.cli import exit_codes
 from pawl.cli.commands.etcd import print_restore
-from pawl.cli.commands.plan import Details, Nodes, format_plan, print_text
+from pawl.cli.commands.plan import Details, Nodes, format_plan, print_operations, print_text
 from pawl.cli.commands.report import print_summary
 from pawl.cli.goal import parse_rollback
 from pawl.cli.identity import current_operator
@@ -135,6 +136,10 @@ async def rollback(
             return journal.exit_code()
         if output != "json":
             _print_preview(rollback_plan, selection.state, details=details)
+            if details:
+                print_operations(
+                    await list_operations(rollback_plan, selection.state, session.config)
+                )
         elif not yes:
             print(encode(rollback_plan).decode().rstrip())
         if restore:

@@ -37,6 +37,7 @@ from pawl.core.model.errors import Refused
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, resume_command
 lazy from pawl.app.dry_run import simulate_run
+lazy from pawl.app.planning.operations import observe_operations
 
 
 @Parameter(name="*")
@@ -198,6 +199,8 @@ async def _reach(
         async with wiring.open_session(config, offline=True, fallback=journal) as session:
             skips = unreported_skips(session.journal, goal, plan)
             return journal.exit_code(_print_problems([*unaccepted_problems(session, goal), *skips]))
+    if options.details:
+        plan_command.print_operations(await observe_operations(config, plan))
     print(flush=True)
     async with wiring.open_session(config, fallback=journal) as session:
         if options.dry_run:

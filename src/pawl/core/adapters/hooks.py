@@ -10,6 +10,7 @@ from urllib.parse import quote
 
 from pawl.core.adapters.call_log import CHANGE
 from pawl.core.adapters.command_output import MAX_NAME_LENGTH, save_output
+from pawl.core.adapters.hosts import operations
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.adapters.packs import commands
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
@@ -93,10 +94,10 @@ class LiveHooks:
     ) -> tuple[str | None, str]:
         """Run a hook through the host's guard script, and return its failure and its output."""
         seconds = math.ceil(timeout)
-        words = [*(f"{name}={value}" for name, value in variables.items()), *hook.command]
+        words = [f"{name}={value}" for name, value in variables.items()]
         deadline = seconds + commands.GRACE_SECONDS + 2 * self._hosts.call_seconds
         response = await self._hosts.guarded(
-            host, epoch, "hook", str(seconds), *words, timeout=deadline
+            host, epoch, *operations.hook(seconds, words, hook.command).words, timeout=deadline
         )
         first_line, _, output = response.partition("\n")
         status = parse_int(first_line)

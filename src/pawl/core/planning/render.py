@@ -27,6 +27,7 @@ from pawl.core.model.facts import images
 from pawl.core.model.facts.add_ons import name_of
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.findings import Code, Finding, Trait
+from pawl.core.model.operations import HostOperations
 from pawl.core.model.packages import package_files
 from pawl.core.model.plan import API_CLIENTS, Phase, Plan, Step
 from pawl.core.model.plural import abbreviate, counted
@@ -465,6 +466,14 @@ def rollback_readiness(plan: Plan) -> str | None:
 
 def skipped_checks(plan: Plan) -> list[str]:
     return ["", *map(str, plan.skipped_checks)] if plan.skipped_checks else []
+
+
+def host_operations(operations: HostOperations) -> list[str]:
+    """Return the section that lists the commands and files of each host, or [] if there is none."""
+    lines = [f"  {note}" for note in operations.notes()]
+    for heading, script in operations.scripts():
+        lines += ["", f"  {heading}", *(f"    {line}" for line in script)]
+    return ["", "Operations on the hosts", *lines, ""] if lines else []
 
 
 def text(plan: Plan) -> str:

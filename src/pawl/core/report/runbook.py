@@ -9,6 +9,7 @@ from pawl.core.model.commands import command
 from pawl.core.model.durations import format_duration
 from pawl.core.model.errors import Refused
 from pawl.core.model.findings import Finding, Subject
+from pawl.core.model.operations import HostOperations
 from pawl.core.model.plan import Phase, Plan, Step
 from pawl.core.model.similar_findings import merge_reasons
 from pawl.core.model.text import code, markdown
@@ -31,7 +32,12 @@ _STEP_CHECKS: dict[Phase, str] = {
 }
 
 
-def render_runbook(plan: Plan, find_owner: OwnerLookup, kubectl: Minor | None) -> str:
+def render_runbook(
+    plan: Plan,
+    find_owner: OwnerLookup,
+    kubectl: Minor | None,
+    operations: HostOperations | None = None,
+) -> str:
     """Return the runbook of a plan. `kubectl` is the workstation's version, if it is known."""
     blocks = [f"# {markdown(render.title(plan))}"]
     if len(plan.steps) <= 1:
@@ -65,6 +71,10 @@ def render_runbook(plan: Plan, find_owner: OwnerLookup, kubectl: Minor | None) -
     blocks += _section(
         "Commit the Kubespray inventory with these values:", plan.kubespray_inventory or ()
     )
+    if operations:
+        blocks += _section("## Operations on the hosts", operations.notes())
+        for heading, script in operations.scripts():
+            blocks += [f"### {markdown(heading)}", _shell(*script)]
     return _document(blocks)
 
 

@@ -3,7 +3,7 @@
 import subprocess
 from pathlib import Path
 
-from pawl.core.adapters.hosts.runtimes.static_pods import REJECT_UNTIL_AUTHORIZING
+from pawl.core.adapters.hosts.operations import REJECT_UNTIL_AUTHORIZING
 
 
 def run_script(directory: Path, iptables_status: int) -> list[str]:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from pawl.core.adapters.balancer import configfile, runtime
 from pawl.core.adapters.call_log import READ, logged
+from pawl.core.adapters.hosts import operations
 from pawl.core.adapters.hosts.ssh import SocketUnavailable, SshHosts
 from pawl.core.model.endpoints import with_port
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
@@ -83,7 +84,7 @@ class HaproxyBalancer:
 
     async def enable(self, name: str, epoch: int) -> None:
         # A server added at run time has no health checks until they are enabled.
-        await self._execute(f"enable health {self._server(name)}", epoch)
+        await self._execute(runtime.enable_health(self._server(name)), epoch)
         await self._set_state(name, "ready", epoch)
 
     async def add(self, name: str, address: str, epoch: int) -> None:
@@ -143,7 +144,7 @@ class HaproxyBalancer:
     async def _set_state(
         self, name: str, state: str, epoch: int, since: float | None = None
     ) -> None:
-        command = f"set server {self._server(name)} state {state}"
+        command = runtime.set_state(self._server(name), state)
         note = [state, name]
         # A machine of a group is drained for its deletion, so the watchdog must not re-enable it.
         is_replaced = any(
@@ -166,9 +167,9 @@ class HaproxyBalancer:
         host = self._config.host
         try:
             with logged("haproxy", f"{host}: {command}") as call:
-                socket = self._config.socket
+                words = operations.haproxy(self._config.socket, command).words
                 response = await self._guard.guarded(
-                    host, epoch, "socket", socket, *note, stdin=command + "\n", since=since
+                    host, epoch, *words, *note, stdin=command + "\n", since=since
                 )
                 call.result = repr(response.strip()) if response.strip() else "done"
         except SocketUnavailable as error:

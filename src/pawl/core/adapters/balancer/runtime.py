@@ -28,6 +28,14 @@ _VERSION = re.compile(r"^Version: (\d+)\.(\d+)", re.MULTILINE)
 STOPPED = 0  # srv_op_state; 1 to 3 (starting, running, stopping) all receive traffic
 
 
+def set_state(server: str, state: str) -> str:
+    return f"set server {server} state {state}"
+
+
+def enable_health(server: str) -> str:
+    return f"enable health {server}"
+
+
 def read_commands(backend: str) -> str:
     """Return one command line that queries a backend's server state, statistics and version.
 

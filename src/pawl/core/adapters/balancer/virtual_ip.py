@@ -13,7 +13,7 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 
-from pawl.core.adapters.hosts import SshHosts, scripts
+from pawl.core.adapters.hosts import SshHosts, operations, scripts
 from pawl.core.model.endpoints import with_port
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts.cluster import BalancerMember
@@ -106,4 +106,5 @@ class VirtualIpBalancer:
         a host stops competing for the address when its machine is deleted."""
 
     async def _run_guarded(self, verb: str, name: str, epoch: int) -> None:
-        await self._guard.guarded(name, epoch, "address", verb, name, self._config.vip_service)
+        words = operations.virtual_ip(verb, name, self._config.vip_service).words
+        await self._guard.guarded(name, epoch, *words)

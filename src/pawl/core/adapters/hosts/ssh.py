@@ -19,7 +19,7 @@ from pathlib import Path
 
 import anyio
 
-from pawl.core.adapters.hosts import crash_evidence, hashing, scripts, v2_store
+from pawl.core.adapters.hosts import crash_evidence, hashing, operations, scripts, v2_store
 from pawl.core.adapters.hosts.connection import Connections
 from pawl.core.adapters.hosts.remote_output import RemoteResult
 from pawl.core.adapters.hosts.responses import parsing_output_of
@@ -43,7 +43,6 @@ from pawl.core.ports.hosts import CHECK_TTL_SECONDS, NoteName, OutOfServiceRecor
 
 GUARD = resources.files("pawl.core.adapters.hosts").joinpath("guard.sh").read_text()
 
-RESTORES = "/var/tmp/pawl-restore-"
 INSTALL = scripts.load("install_guard")
 """A script that atomically installs pawl's fencing script (guard.sh) on a host and verifies its
 checksum.
@@ -52,7 +51,6 @@ A truncated guard would exit with status 0 and appear to succeed. The upload is 
 and synced to disk before it is renamed. An existing copy is verified too.
 """
 _FIND_ETCDUTL = scripts.load("digest", "find_etcdutl")
-_REMOVE_STAGED = scripts.load("remove_staged")
 RECEIVE = scripts.load("write", "receive")
 """A script that saves an uploaded file so that only root can read it, because etcd snapshots
 contain Secrets."""
@@ -103,7 +101,7 @@ class SshHosts:
         layout: LayoutConfig,
         timeouts: TimeoutConfig,
         *,
-        restores: str = RESTORES,
+        restores: str = operations.RESTORES,
         pod_logs: str = crash_evidence.POD_LOGS,
     ) -> None:
         """Create a client that performs operations on hosts over SSH.
@@ -283,7 +281,9 @@ class SshHosts:
     async def reboot(
         self, host: str, boot_id: str, epoch: int, *, checked_at_uptime: float | None = None
     ) -> None:
-        await self.guarded(host, epoch, "reboot", boot_id, since=checked_at_uptime)
+        await self.guarded(
+            host, epoch, *operations.reboot().words, boot_id, since=checked_at_uptime
+        )
 
     async def component_log(self, host: str, component: str) -> str:
         node = (await self.connections.inventory.find(host)).node_name
@@ -312,17 +312,19 @@ class SshHosts:
         return single_line(output.partition("\n")[0])
 
     async def remove_staged(self, host: str, component: str, version: str, epoch: int) -> None:
-        directory = posixpath.join(self._layout.root, component)
-        await self.guarded(host, epoch, "script", _REMOVE_STAGED, directory, version)
+        removal = operations.remove_staged(self._layout, component, version)
+        await self.guarded(host, epoch, *removal.words)
 
     async def renew_certificates(
         self, host: str, directory: str, files: Sequence[str], epoch: int
     ) -> str:
-        await self.guarded(host, epoch, "renew", directory, *files, timeout=RENEW_SECONDS)
+        renewal = operations.renew(directory, files)
+        await self.guarded(host, epoch, *renewal.words, timeout=RENEW_SECONDS)
         return (await self.query(host, ["/bin/sh", "-c", _KUBEADM_VERSION])).strip()
 
     async def install_certificates(self, host: str, epoch: int) -> list[UnannouncedChange]:
-        output = await self.guarded(host, epoch, "install-renewed", timeout=RENEW_SECONDS)
+        words = operations.install_renewed().words
+        output = await self.guarded(host, epoch, *words, timeout=RENEW_SECONDS)
         return foreign_changes(host, output)
 
     async def has_v2_data(
@@ -341,7 +343,7 @@ class SshHosts:
         epoch: int,
         etcdutl_checksums: Collection[str],
     ) -> str:
-        await self.guarded(host, epoch, "cleanup", self._restores)
+        await self.guarded(host, epoch, *operations.trial_restore(self._restores).words)
         tool = ["env", "ETCDCTL_API=3", await self._snapshot_tool(host, etcdutl_checksums)]
         created = await self.run(host, ["mktemp", "-d", f"{self._restores}XXXXXXXX"])
         directory = created.strip()
@@ -472,7 +474,7 @@ class SshHosts:
         current content differs from the expected content, `before`."""
         old = "absent" if before is None else hashlib.sha256(before.encode()).hexdigest()
         new = hashlib.sha256(after.encode()).hexdigest()
-        await self.guarded(host, epoch, "write", path, old, new, stdin=after)
+        await self.guarded(host, epoch, *operations.write(path).words, old, new, stdin=after)
 
 
 def changed_files(host: str, output: str) -> list[UnannouncedChange]:

@@ -4,6 +4,7 @@ import posixpath
 from collections.abc import Sequence
 from contextlib import suppress
 
+from pawl.core.adapters.hosts import operations
 from pawl.core.adapters.hosts.runtimes import images
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.adapters.kube import kubeadm_config
@@ -39,7 +40,7 @@ class LiveKubeadm:
     ) -> None:
         self._hosts, self._client, self._layout, self._timeouts = hosts, client, layout, timeouts
         self._artifacts = artifacts
-        self._saved = objects.SavedObjects(hosts, f"{layout.epoch_file}.objects")
+        self._saved = objects.SavedObjects(hosts, operations.saved_objects(layout))
 
     async def preview(
         self, plan: Plan, steps: Sequence[Step], hosts: Sequence[str]

@@ -149,6 +149,11 @@ class Config(Section, frozen=True, kw_only=True):
         return [EtcdAddress(h.name, h.address, self.etcd_port) for h in self.with_role("etcd")]
 
     @property
+    def proxied_port(self) -> int:
+        """Return the API server port if node-local proxies connect to it, and otherwise 0."""
+        return self.api.port if self.load_balancer and self.load_balancer.kind == "local" else 0
+
+    @property
     def has_joining_members(self) -> bool:
         """Return whether each control plane machine runs an etcd member that `kubeadm join` has
         added, and pawl finds the members through these machines instead of pawl.yaml."""

@@ -14,17 +14,28 @@ import anyio
 import msgspec
 import pytest
 
-from pawl.core.adapters.hosts import Connections, HostReader, Inventory, SshHosts, StaticPods, Units
+from pawl.core.adapters.hosts import (
+    Connections,
+    HostReader,
+    Inventory,
+    SshHosts,
+    StaticPods,
+    Units,
+    operations,
+)
 from pawl.core.model.errors import Fenced, StepFailed, Temporary
 from pawl.core.model.facts.cluster import Installed
+from pawl.core.model.operations import HostOperations, Operation
 from pawl.core.model.settings.access import SshConfig
 from pawl.core.model.settings.layout import BinaryConfig, LayoutConfig
 from pawl.core.model.settings.machines import HostConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.ports.hosts import HostRelease, Hosts, OutOfServiceRecord, Runtime, StagedFile
+from pawl.output.logs import log_to_file
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 from support.fake_kubelet import kubelet
+from support.lab.operations import unlisted_commands
 from support.sshd import SSHD, Systemd, sshd
 
 RUNTIMES = ("simulated", "units", "hand_written_units", "plain_files", "static_pods")
@@ -40,6 +51,7 @@ class Rig:
     hosts: Hosts
     runtime: Runtime
     read: Callable[[], Awaitable[Installed]]
+    layout: LayoutConfig
 
 
 Test = Callable[[Rig], Awaitable[None]]
@@ -54,7 +66,7 @@ def simulated() -> Callable[[Test], None]:
             async def read() -> Installed:
                 return (await session.observer.observe()).installed("etcd-1", "etcd")
 
-            await test(Rig("etcd-1", session.hosts, session.runtime, read))
+            await test(Rig("etcd-1", session.hosts, session.runtime, read, session.config.layout))
 
         run_virtual(run())
 
@@ -101,7 +113,7 @@ def over_ssh(server: SshConfig, unit: str, arguments: str = "$FLAGS") -> Callabl
             return (await reader.read(h1)).component("etcd")
 
         try:
-            await test(Rig("h1", hosts, Units(hosts, layout, TimeoutConfig()), read))
+            await test(Rig("h1", hosts, Units(hosts, layout, TimeoutConfig()), read, layout))
         finally:
             await connections.aclose()
 
@@ -151,7 +163,7 @@ def static_pods(server: SshConfig, tmp_path: Path) -> Callable[[Test], None]:
             return (await reader.read(h1)).component("etcd")
 
         try:
-            await test(Rig("h1", hosts, StaticPods(hosts, layout, TimeoutConfig()), read))
+            await test(Rig("h1", hosts, StaticPods(hosts, layout, TimeoutConfig()), read, layout))
         finally:
             await connections.aclose()
 
@@ -217,6 +229,40 @@ def test_switch_selects_only_a_staged_release_with_matching_checksums(
         assert (await rig.read()).selected_version == NEW
 
     provided(test)
+
+
+@pytest.mark.parametrize("fixture", ["units", "plain_files", "static_pods"])
+def test_every_changing_command_is_a_listed_operation(
+    fixture: str, request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
+    async def test(rig: Rig) -> None:
+        layout, runtime, flags_file = rig.layout, rig.runtime, (await rig.read()).flags_file
+        with log_to_file(tmp_path, "run") as log:
+            release = await stage_release(rig, NEW, tmp_path)
+            await runtime.stop(rig.host, "etcd", 5.0, 5)
+            await runtime.switch(rig.host, release, 5)
+            await runtime.set_flags(rig.host, "etcd", ("--name=a",), 5)
+            await runtime.start(rig.host, "etcd", 5)
+            await rig.hosts.remove_staged(rig.host, "etcd", OLD, 5)
+        listed = [
+            operations.stage(f"{layout.root}/etcd/{NEW}", release.files),
+            operations.stop(layout, "etcd"),
+            operations.write(flags_file or operations.saved_manifest(layout, "etcd")),
+            operations.start(layout, "etcd"),
+            operations.remove_staged(layout, "etcd", OLD),
+        ]
+        if not layout.is_pod("etcd"):
+            listed.append(operations.switch(layout, release, runtime.delivery("etcd"), ""))
+
+        def unlisted(among: list[Operation]) -> list[str]:
+            found = HostOperations(hosts={rig.host: tuple(among)})
+            return unlisted_commands(log.read_text().splitlines(), found)
+
+        assert unlisted(listed) == []
+        for omitted in listed:
+            assert unlisted([each for each in listed if each != omitted]), omitted
+
+    request.getfixturevalue(fixture)(test)
 
 
 def test_flags_are_read_back_as_set(provided: Callable[[Test], None]) -> None:

@@ -10,14 +10,14 @@ import tomllib
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from pawl.core.adapters.hosts import scripts
+from pawl.core.adapters.hosts import operations
 from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.plural import counted
 from pawl.core.model.text import single_line
 from pawl.core.model.version import Version, printed_version
 
-SCRIPT = scripts.load("containerd")
+SCRIPT = operations.CONTAINERD_SCRIPT
 SCRIPT_SECONDS = 200.0
 """The timeout for the script, whose own waits add up to at most 165 s."""
 GRACE_SECONDS = 30
@@ -76,8 +76,8 @@ async def stop_containers(hosts: SshHosts, host: str, epoch: int) -> None:
     A sandbox that cannot be removed is left to the kubelet. Its CNI plugin may need the API server,
     which is stopped on a control plane node, and a broken containerd must remain replaceable.
     """
-    arguments = (SCRIPT, "stop-containers", str(GRACE_SECONDS))
-    output = await hosts.guarded(host, epoch, "script", *arguments, timeout=SCRIPT_SECONDS)
+    arguments = (*operations.stop_containers().words, str(GRACE_SECONDS))
+    output = await hosts.guarded(host, epoch, *arguments, timeout=SCRIPT_SECONDS)
     if remaining := output.split():
         logging.getLogger("pawl.ssh").warning(
             "Could not remove the sandbox of %s on %s through the CRI, which needs crictl or curl. "

@@ -34,6 +34,7 @@ EXTRACT = (
 )
 PULL = IDENTITY + resources.files("pawl.core.adapters.hosts").joinpath("pull.sh").read_text()
 COMPARE = IDENTITY + scripts.load("compare_image")
+LIST = 'cat | "$1" config images list --config /dev/stdin'
 RESPONDS = CRICTL_PRELUDE + '[ -z "$cri_client" ] || crictl images -o json >/dev/null'
 
 
@@ -141,7 +142,7 @@ async def list_with_kubeadm(hosts: SshHosts, host: str, kubeadm: str, config: st
     The configuration may contain secrets, so it is passed on standard input. `cat` provides a
     pipe, because /dev/stdin cannot be opened if it is a socket.
     """
-    argv = ["/bin/sh", "-c", 'cat | "$1" config images list --config /dev/stdin', "sh", kubeadm]
+    argv = ["/bin/sh", "-c", LIST, "sh", kubeadm]
     ran = await hosts.connections.run(host, argv, timeout=LIST_SECONDS, stdin=config)
     listed = ran.out.split()
     if ran.code != 0 or not listed or not all(map(is_image_name, listed)):

@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 
 from pawl.core.adapters.artifacts.catalog import COMPONENTS
-from pawl.core.adapters.hosts import flagcheck, hashing, scripts
+from pawl.core.adapters.hosts import flagcheck, hashing, operations, scripts
 from pawl.core.adapters.hosts.runtimes import images
 from pawl.core.adapters.hosts.runtimes.manifest import Manifest
 from pawl.core.adapters.hosts.runtimes.pods import CRICTL_PRELUDE
@@ -72,7 +72,6 @@ HASH_RUNNING_BINARY = hashing.DIGEST + _CRICTL + scripts.load("hash_process", "h
 """A script that hashes a pod's running binary through /proc, regardless of the image tag."""
 IN_CONTAINER = hashing.DIGEST + _CRICTL + scripts.load("hash_pod_files")
 TERMINATE = _CRICTL + scripts.load("terminate_pod")
-REJECT_UNTIL_AUTHORIZING = scripts.load("reject_until_authorizing")
 
 
 class StaticPods:
@@ -253,7 +252,7 @@ class StaticPods:
             await guarded("script", TERMINATE, component, pod, path, kubelet)
             self._overdue.remove((host, component))
         else:
-            await guarded("stop-pod", component, path, previous_version)
+            await guarded(*operations.stop(self._layout, component).words, previous_version)
             timeout = timeout if component == "kube-apiserver" else min(timeout, EXIT_SECONDS)
         if await self._wait_for_container(host, component, runs=False, seconds=timeout):
             self._exited_at[host, component] = time.monotonic()
@@ -280,8 +279,8 @@ class StaticPods:
         await self._restore_manifest(host, component, epoch, "before")
 
     async def _restore_manifest(self, host: str, component: str, epoch: int, which: str) -> None:
-        path = self._layout.manifest_of(component)
-        if text := await self._hosts.read_file(host, self._saved_manifest_path(component, which)):
+        saved = operations.saved_manifest(self._layout, component, which)
+        if text := await self._hosts.read_file(host, saved):
             manifest = Manifest(text, component)
             await self._require_verified_image(host, manifest)
             if self._proxied_port and component == "kube-apiserver":
@@ -289,7 +288,8 @@ class StaticPods:
         self._overdue.discard((host, component))
         ended = self._exited_at.pop((host, component), 0.0)
         await asyncio.sleep(max(0.0, ended + POD_CLEANUP_SECONDS - time.monotonic()))
-        await self._hosts.guarded(host, epoch, "start-pod", component, path, which)
+        words = operations.start(self._layout, component).words
+        await self._hosts.guarded(host, epoch, *words, which)
         if not await self._wait_for_container(host, component, runs=True, seconds=START_SECONDS):
             raise StepFailed(
                 f"the kubelet on {host} did not start {component} within {START_SECONDS:g} s."
@@ -299,9 +299,8 @@ class StaticPods:
         """Reject remote connections while the API server starts, or log a warning."""
         reason = "the API server does not listen on all addresses"
         if value_of(manifest.flags, "--bind-address") in (None, "0.0.0.0", "::"):
-            port = str(self._proxied_port)
-            script = REJECT_UNTIL_AUTHORIZING
-            reason = single_line(await self._hosts.guarded(host, epoch, "script", script, port))
+            words = operations.reject_until_authorizing(self._proxied_port).words
+            reason = single_line(await self._hosts.guarded(host, epoch, *words))
         if reason:
             logging.getLogger("pawl.ssh").warning(
                 "Clients may receive 403 Forbidden while the API server on %s starts, because pawl "
@@ -366,7 +365,7 @@ class StaticPods:
     async def _manifest(self, host: str, component: str) -> Manifest:
         """Return the manifest that a static pod will use at its next start. This is pawl's edited
         copy if there is one, and otherwise the active manifest."""
-        saved = self._saved_manifest_path(component, "pod")
+        saved = operations.saved_manifest(self._layout, component)
         if text := await self._hosts.read_file(host, saved, self._layout.manifest_of(component)):
             return Manifest(text, component)
         raise StepFailed(
@@ -383,11 +382,5 @@ class StaticPods:
             host, epoch, "save-manifest", component, self._layout.manifest_of(component)
         )
         if after.text != before.text:
-            staged_path = self._saved_manifest_path(component, "pod")
+            staged_path = operations.saved_manifest(self._layout, component)
             await self._hosts.write_file(host, staged_path, before.text, after.text, epoch)
-
-    def _saved_manifest_path(self, component: str, which: str) -> str:
-        """Return the path on a host of a saved copy of a static pod's manifest, which guard.sh
-        writes. `which` is "pod" for the manifest of the next start, or "before" for the previous
-        manifest."""
-        return f"{self._layout.epoch_file}.stopped/{component}/{which}.yaml"

@@ -16,7 +16,14 @@ from functools import partial
 from pathlib import Path
 
 from pawl.core.adapters.artifacts.catalog import RELEASED_WITH
-from pawl.core.adapters.hosts import flagcheck, hashing, package_signatures, scripts, unit_reader
+from pawl.core.adapters.hosts import (
+    flagcheck,
+    hashing,
+    operations,
+    package_signatures,
+    scripts,
+    unit_reader,
+)
 from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.adapters.hosts.runtimes import containerd
 from pawl.core.adapters.hosts.runtimes.transfers import Transfers
@@ -53,8 +60,6 @@ shutting down.
 """
 DRY_RUN = scripts.load("simulate_install")
 LIST_CAPABILITIES = scripts.load("list_capabilities")
-PACKAGED_BINARIES = "/usr/bin"
-"""The directory in which packages install their binaries."""
 KILLED = (-1, 124)
 """The exit statuses of a remote command that mean the `timeout` utility killed it.
 
@@ -85,11 +90,8 @@ class Units:
         self._running = hashing.RunningChecksums()
 
     def delivery(self, component: str) -> Delivery:
-        if component == CONTAINERD:
-            return "packages" if self._containerd_packages else "file"
-        if self._layout.binary_path(component):
-            return "file"
-        return "packages" if self._layout.supports.kubelet_packages else "files"
+        packages = self._containerd_packages
+        return operations.unit_delivery(self._layout, component, containerd_packages=packages)
 
     async def _binary_path(self, host: str, component: str) -> str:
         """Return the regular file that pawl replaces to upgrade a component, or "" if there is
@@ -102,7 +104,7 @@ class Units:
         """Like `_binary_path`, for a release with these file names. A release that was saved
         without its packages replaces the binaries of the installed packages."""
         if self.delivery(component) == "packages" and not package_files(names):
-            return posixpath.join(PACKAGED_BINARIES, component)
+            return posixpath.join(operations.PACKAGED_BINARIES, component)
         return await self._binary_path(host, component)
 
     async def stage(
@@ -138,21 +140,18 @@ class Units:
         directory = posixpath.dirname(final)
         expected = {f.name: f.sha256 for f in files}
         checksums = hashing.format_checksums(expected)
+        guarded = partial(self._hosts.guarded, stdin=checksums, timeout=self._timeouts.stage)
         await self._hosts.guarded(host, epoch, "cleanup", posixpath.join(directory, ".pawl-"))
         if not force and contains_files(
             await self._staged_checksums(host, component, version), expected
         ):
-            await self._hosts.guarded(
-                host, epoch, "commit", "", final, stdin=checksums, timeout=self._timeouts.stage
-            )
+            await guarded(host, epoch, *operations.stage(final, expected).words)
             return
         # The epoch makes the path unique to this process, and a retry reuses the same disk space.
         upload = posixpath.join(directory, f".pawl-{version}-{epoch}")
         try:
             await populate(upload)
-            await self._hosts.guarded(
-                host, epoch, "commit", upload, final, stdin=checksums, timeout=self._timeouts.stage
-            )
+            await guarded(host, epoch, *operations.stage(final, expected, upload).words)
         except Unreachable, Fenced:
             raise
         except StepFailed:
@@ -295,35 +294,18 @@ class Units:
         )
 
     async def switch(self, host: str, release: HostRelease, epoch: int) -> list[UnannouncedChange]:
-        directory = posixpath.join(self._layout.root, release.component)
-        command = ["switch", directory, release.version]
-        if self.delivery(release.component) == "packages":
-            if package_files(release.files):
-                return await self._install_packages(host, release, epoch)
-            command = ["replace", *command[1:], PACKAGED_BINARIES, ""]
-        elif file := await self._binary_path(host, release.component):
-            installed_version, _ = await self._installed_release(host, release.component)
-            command = ["replace", *command[1:], posixpath.dirname(file), installed_version]
-        await self._hosts.guarded(
-            host,
-            epoch,
-            *command,
-            stdin=hashing.format_checksums(release.files),
-            timeout=hashing.TIMEOUT_SECONDS,
-        )
-        return []
-
-    async def _install_packages(
-        self, host: str, release: HostRelease, epoch: int
-    ) -> list[UnannouncedChange]:
+        self._directory(release.component, release.version)  # rejects a path outside the root
+        delivery = self.delivery(release.component)
+        file = await self._binary_path(host, release.component) if delivery == "file" else ""
+        words = [*operations.switch(self._layout, release, delivery, posixpath.dirname(file)).words]
+        if words[0] == "replace":  # The guard keeps the installed release, unless it is packaged.
+            words += [(await self._installed_release(host, release.component))[0] if file else ""]
         output = await self._hosts.guarded(
             host,
             epoch,
-            "package",
-            self._directory(release.component, release.version),
-            *package_files(release.files),
+            *words,
             stdin=hashing.format_checksums(release.files),
-            timeout=self._timeouts.stage,
+            timeout=self._timeouts.stage if words[0] == "package" else hashing.TIMEOUT_SECONDS,
         )
         return changed_files(host, output)
 
@@ -336,7 +318,8 @@ class Units:
             await self._hosts.claim(host, epoch)
         for path, text in changes.items():
             old, new = (hashlib.sha256(t.encode()).hexdigest() for t in (unit.files[path], text))
-            command = ["write", path, old, new, component, self._layout.unit_of(component)]
+            name = self._layout.unit_of(component)
+            command = [*operations.write(path).words, old, new, component, name]
             await self._hosts.guarded(host, epoch, *command, stdin=text, timeout=START_SECONDS)
 
     async def _read_unit(self, host: str, component: str) -> Unit:
@@ -369,7 +352,7 @@ class Units:
         unit = self._layout.unit_of(component)
         if component == CONTAINERD:
             await containerd.stop_containers(self._hosts, host, epoch)
-        command = ["stop", component, unit]
+        command = [*operations.stop(self._layout, component).words]
         checksums = (
             hashing.format_checksums(restart_release.files) if restart_release is not None else ""
         )
@@ -425,16 +408,16 @@ class Units:
         return {"ActiveState=active", "Job="} <= set(result.out.splitlines())
 
     async def start(self, host: str, component: str, epoch: int) -> None:
-        await self._start(host, component, epoch, "start")
+        await self._hosts.guarded(host, epoch, *operations.start(self._layout, component).words)
+        await self._wait_for_start(host, component)
 
     async def recover(self, host: str, component: str, epoch: int) -> None:
-        await self._start(host, component, epoch, "recover", self._timeouts.stage)
+        unit, seconds = self._layout.unit_of(component), self._timeouts.stage
+        await self._hosts.guarded(host, epoch, "recover", component, unit, timeout=seconds)
+        await self._wait_for_start(host, component)
 
-    async def _start(
-        self, host: str, component: str, epoch: int, verb: str, seconds: float | None = None
-    ) -> None:
+    async def _wait_for_start(self, host: str, component: str) -> None:
         unit = self._layout.unit_of(component)
-        await self._hosts.guarded(host, epoch, verb, component, unit, timeout=seconds)
         requested_at = time.monotonic()
         while True:
             # "activating" is sufficient: a Type=notify unit stays in that state until the component
