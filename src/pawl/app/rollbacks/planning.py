@@ -117,7 +117,7 @@ async def plan_for_target(
         with_version_files(plan, cluster.templates), state, cluster.config
     )
     approved = len(plan.binaries)  # The upgrade's approval covers these packages.
-    plan = await with_rollback_checksums(plan, state, cluster.artifacts, cluster.runtime)
+    plan = await with_rollback_checksums(plan, state, cluster.artifacts, cluster.runtime, report)
     plan = with_findings(cluster, plan, state, [*unverified_packages(plan.binaries[approved:])])
     plan = await with_object_changes(cluster, plan, state)
     if plan.origin and plan.origin.from_minor:

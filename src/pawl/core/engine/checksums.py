@@ -93,7 +93,11 @@ def _require_rollback_checksums(
 
 
 async def with_rollback_checksums(
-    plan: Plan, state: ClusterState, artifacts: Artifacts, runtime: Runtime
+    plan: Plan,
+    state: ClusterState,
+    artifacts: Artifacts,
+    runtime: Runtime,
+    report: ProgressCallback,
 ) -> Plan:
     """Return the rollback plan with checksums added for the binaries that it needs and that the
     original upgrade plan did not cover.
@@ -112,7 +116,7 @@ async def with_rollback_checksums(
     rows = await _host_checksums(runtime.checksums, on_host)
     known = {(r.component, r.version) for r in rows}
     others = {p for p in installs if (p.component, p.version) not in known}
-    rows += await _release_checksums(artifacts, runtime, others, state)
+    rows += await _release_checksums(artifacts, runtime, others, state, report)
     return msgspec.structs.replace(plan, binaries=(*plan.binaries, *rows))
 
 
