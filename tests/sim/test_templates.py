@@ -4,6 +4,7 @@ import pytest
 
 from pawl.app.planning.goal import Goal
 from pawl.app.planning.plan import plan
+from pawl.app.planning.template_preview import with_version_files
 from pawl.app.reporting.report import report_on
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.groups import GroupProblem
@@ -22,10 +23,15 @@ class UnsafeModule:
         self.select = self.selected.__setitem__
         self.reverted: dict[str, str] = {}
         self.revert = self.reverted.__setitem__
+        self.file: str | None = "dev.tfvars"
+        self.stored = "1.20.0"
         self.problems = [GroupProblem(kind="unsafe-publish", message="No.", remedy="Fix it.")]
 
-    def version_file(self, *_: str) -> str:
-        return "dev.tfvars"
+    def version_file(self, *_: str) -> str | None:
+        return self.file
+
+    def stored_version(self, _: str) -> str:
+        return self.stored
 
     async def preview(self, *_: object) -> dict[str, list[GroupProblem]]:
         return {"default": self.problems}
@@ -42,7 +48,8 @@ async def test_problems_precede_the_approval_and_remaining_changes_are_reported(
     with pytest.raises(Refused, match="PAWL-G030 group default"):
         await plan(session, Goal.from_target(target))
 
-    ended = await run_plan(cluster, build_plan(cluster, target), session=session)
+    upgrade = with_version_files(build_plan(cluster, target), module)
+    ended = await run_plan(cluster, upgrade, session=session)
     assert (ended.outcome, module.selected) == ("done", {"default": target.kubernetes})
     assert "Review aws_lb.api." in report_on(session, RUN).follow_ups
     with pytest.raises(Refused, match="PAWL-G030 group default"):
@@ -64,7 +71,28 @@ async def test_first_refusal_includes_the_terraform_blockers() -> None:
         await plan(session, goal)
     assert {blocker.code for blocker in refused.value.blockers} == {"PAWL-G003", "PAWL-G030"}
     group.problems, module.problems = (), []
-    assert any(step.why.endswith("to dev.tfvars.") for step in (await plan(session, goal)).steps)
+    edit = "to dev.tfvars. It replaces '1.20.0'."
+    assert any(step.why.endswith(edit) for step in (await plan(session, goal)).steps)
+
+
+@pytest.mark.parametrize(
+    ("field", "value", "reason"),
+    [("file", "prod.tfvars", "does not name prod.tfvars"), ("stored", "1.21.0", "to '1.21.0'")],
+)
+@virtual
+async def test_unannounced_edit_is_left_to_the_operator(
+    field: str, value: str, reason: str
+) -> None:
+    cluster = grouped("worker", workers=2)
+    session = cluster.session()
+    session.templates = module = UnsafeModule()
+    upgrade = with_version_files(build_plan(cluster, target_for("worker")), module)
+    setattr(module, field, value)
+    ended = await run_plan(cluster, upgrade, session=session)
+    assert (ended.outcome, reason in repr(cluster.journal.entries)) == ("failed", True)
+    assert not any(m.outdated for m in (await session.groups["default"].describe()).machines)
+    module.file = None  # The operator has set the version.
+    assert (await run_plan(cluster, upgrade, session=session)).outcome == "done"
 
 
 @virtual

@@ -98,6 +98,7 @@ def test_version_goes_to_the_file_that_takes_precedence(tmp_path: Path) -> None:
     automatic.write_text('{"v": "1"}')
     automatic.chmod(0o640)
     module, group = worker_module(tmp_path)
+    assert module.stored_version(group) == "1"
 
     async def edit_during_gate() -> None:
         await anyio.Path(automatic).write_text('{"v": "1", "size": 5}')
@@ -105,6 +106,7 @@ def test_version_goes_to_the_file_that_takes_precedence(tmp_path: Path) -> None:
     anyio.run(apply_template, module, module.reader, group, "1.31.4", (), {}, edit_during_gate)
     assert json.loads(automatic.read_text()) == {"v": "1.31.4", "size": 5}
     assert automatic.stat().st_mode & 0o777 == 0o640
+    assert module.stored_version(group) == "1.31.4"
     (tmp_path / "b.auto.tfvars").write_text("v = <<E\n1\nE\n")
     with pytest.raises(StepFailed, match="tfvars: line 1: v is not set to a quoted string"):
         module.store_version(group, "1.31.4")

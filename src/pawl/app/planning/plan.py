@@ -31,6 +31,7 @@ from pawl.app.planning.releases import (
     known_releases,
     releases_by_minor,
 )
+from pawl.app.planning.template_preview import with_version_files
 from pawl.app.runs.packs import fault_findings
 from pawl.core.engine import timing_records
 from pawl.core.engine.checksums import collect_checksums
@@ -186,6 +187,7 @@ async def _plan_repair(
     _, binaries = await collect_checksums(repair, state, cluster.artifacts, cluster.runtime, report)
     findings = (*repair.findings, *incident_findings(repair, state, cluster.config))
     repair = replace(repair, binaries=binaries, findings=findings)
+    repair = with_version_files(repair, cluster.templates)
     return with_findings(cluster, repair, state, [*unverified_packages(binaries)])
 
 

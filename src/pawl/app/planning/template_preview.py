@@ -12,6 +12,7 @@ from pawl.core.model.findings import Severity, Trait
 from pawl.core.model.plan import Plan, Step
 from pawl.core.ports.templates import Templates
 from pawl.core.preflight.checks.groups import problem_finding
+from pawl.core.rules.version_files import announcement
 
 _UPGRADE_ONLY = ("unchanged-template", "unassigned-change")
 """The problems that do not prevent a rollback, which returns to a configuration that has worked."""
@@ -47,7 +48,8 @@ def with_version_files(plan: Plan, templates: Templates | None) -> Plan:
         if templates is None or not isinstance(action, PublishTemplate):
             continue
         if file := templates.version_file(action.group, action.target):
-            steps[index] = replace(step, why=f"{step.why} Writes the version to {file}.")
+            edit = announcement(plan, file, templates.stored_version(action.group))
+            steps[index] = replace(step, why=step.why + edit)
     return replace(plan, steps=tuple(steps))
 
 

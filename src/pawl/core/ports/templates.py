@@ -21,6 +21,11 @@ class Templates(Protocol):
         """Return the file, relative to pawl.yaml, that a group's version would be written to."""
         ...
 
+    def stored_version(self, group: str) -> str:
+        """Return the version that the variables files select for a group, or "" if they set none.
+        A value in another format is returned whole."""
+        ...
+
     def select(self, group: str, version: str) -> None:
         """Create the group's machines with a version that was published earlier, even if the
         variables file has another one."""

@@ -25,6 +25,14 @@ def is_assigned(text: str, name: str, *, is_json: bool) -> bool:
     return name in json_values(text) if is_json else bool(_assignment(text, name))
 
 
+def value_of(text: str, name: str, *, is_json: bool) -> str:
+    """Return the string that a valid variables file assigns to a variable, or ""."""
+    if is_json:
+        return str(json_values(text).get(name) or "")
+    found = _assignment(text, name)
+    return (found.value or "") if found else ""
+
+
 def with_value(text: str, name: str, value: str, *, is_json: bool) -> str:
     """Return a variables file with one string changed or added.
 

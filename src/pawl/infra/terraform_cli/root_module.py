@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from pawl.core import user_files
 from pawl.core.adapters.files import write_atomic
 from pawl.core.model.errors import NEXT_ACTION, StepFailed
+from pawl.core.model.settings.add_ons import VERSION
 from pawl.core.model.settings.config import Config
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.settings.terraform import TerraformConfig
@@ -205,6 +206,16 @@ class RootModule:
             return None
         new = self._read_variables(group.variables_for(version))
         return next((file for file, _ in new.items() - self._read_variables({}).items()), None)
+
+    def stored_version(self, group: GroupConfig) -> str:
+        """Implement `Templates.stored_version`."""
+        assert group.terraform is not None
+        name, value = group.version_variable, ""
+        for file, text in self._read_variables({}).items():
+            if _is_assigned(file, text, name):
+                value = variables.value_of(text, name, is_json=file.suffix == ".json")
+        prefix, _, suffix = group.terraform.value.partition(VERSION)
+        return value.removeprefix(prefix).removesuffix(suffix)
 
     async def require_own_file(self, group: GroupConfig, version: str) -> None:
         """Raise `StepFailed` if another cluster may read the file that would get the version."""

@@ -87,6 +87,10 @@ class TerraformTemplates:
                     return os.path.relpath(file, self._directory)
         return None
 
+    def stored_version(self, group: str) -> str:
+        found = (m.stored_version(g) for m in self._modules for g in m.groups if g.name == group)
+        return next(found, "")
+
     def _command_problems(self, group: GroupConfig) -> Iterator[GroupProblem]:
         if group.publish and self._may_run_terraform(group.publish):
             yield GroupProblem(

@@ -8,7 +8,7 @@ from pawl.core.engine import gate
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import PublishTemplate
 from pawl.core.model.actions.action import is_unread
-from pawl.core.model.actions.groups import REVISION, WITHDRAWN, GroupAction
+from pawl.core.model.actions.groups import PREVIOUS, REVISION, WITHDRAWN, GroupAction
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.events import Milestone, TerraformChecked
@@ -20,6 +20,7 @@ from pawl.core.model.redaction import seal_command
 from pawl.core.model.version import Minor
 from pawl.core.ports.groups import Gate
 from pawl.core.rules import outages, skew
+from pawl.core.rules.version_files import edit_blocker
 from pawl.core.steps.groups.control import GroupControl
 
 STALE_REVISION_SECONDS = 5
@@ -98,7 +99,11 @@ async def change_template(ctx: Context, action: PublishTemplate, *conditions: ga
             f"the publish command of group {name} differs from the approved one. Restore it and "
             "run `pawl run`, or run `pawl runs abort` and create a new plan."
         )
-    checks: list[gate.Check] = [*conditions, partial(_can_publish, ctx, action, control)]
+    checks: list[gate.Check] = [
+        *conditions,
+        partial(_can_publish, ctx, action, control),
+        partial(_is_edit_announced, ctx, action),
+    ]
     await gate.require(ctx, *checks)
     before = await control.describe()
     others = await _other_revisions(ctx, action)
@@ -197,6 +202,22 @@ async def _can_publish(ctx: Context, action: PublishTemplate, control: GroupCont
         return Unknown("the versions of the API servers could not be read.")
     if span[0] < minor:
         return Violated(f"not every API server is new enough for kubelet {action.target}.")
+    return HOLDS
+
+
+async def _is_edit_announced(ctx: Context, action: PublishTemplate) -> Verdict:
+    """Check that the plan names the variables file that would change, and its present value."""
+    templates = ctx.ports.templates
+    if templates is None or not (file := templates.version_file(action.group, action.target)):
+        return HOLDS
+    withdrawn = [step.milestones.get(PREVIOUS, "") for step in ctx.view().steps.values()]
+    if why := edit_blocker(ctx.plan, file, templates.stored_version(action.group), withdrawn):
+        return Violated(
+            f"pawl does not write the version of group {action.group} to {file}, because {why} "
+            f"Set the version to {action.target} there yourself and run `pawl run`, or run "
+            "`pawl runs abort` and create a new plan.",
+            "fail",
+        )
     return HOLDS
 
 
