@@ -10,7 +10,11 @@ from pawl.core.model.facts.fact import Fact
 _HOST = r"\[[0-9a-f:.]{2,45}\]|[a-z0-9][a-z0-9.-]{0,252}"
 _IN_URL = re.compile(rf"(?://|@)({_HOST})")
 _WITH_PORT = re.compile(rf"(?<![\w.-])({_HOST}):\d{{2,5}}(?!\w)")
-_WHOLE_VALUE = re.compile(r"""(?:\A|[:=] ?)["']?([0-9a-f:.]{3,45})["']?[,;]?$""", re.MULTILINE)
+_WHOLE_VALUE = re.compile(
+    r"""(?:\A|[:=][ \t]{0,40})["']?([0-9a-f:.]{3,45})(?![\w./\]-]|:\w|, ?\d)"""
+)
+_HOST_FIELDS = ("server", "externalName")
+"""The fields of API objects in which a bare name is a host, such as that of an NFS volume."""
 _BOOKKEEPING = ("metadata", "status")
 
 
@@ -57,6 +61,9 @@ def hosts_in_object(kind: str, item: Mapping[str, Any]) -> Iterator[tuple[str, f
 def _strings(value: object) -> Iterator[str]:
     if isinstance(value, str):
         yield value
-    elif isinstance(value, dict | list | tuple):
-        for item in value.values() if isinstance(value, dict) else value:
+    elif isinstance(value, dict):
+        yield from (f"//{value[key]}" for key in _HOST_FIELDS if isinstance(value.get(key), str))
+        yield from _strings([*value.values()])
+    elif isinstance(value, list | tuple):
+        for item in value:
             yield from _strings(item)
