@@ -82,6 +82,8 @@ def test_volume_blocks_only_if_its_data_is_lost_with_the_node(case: str) -> None
         (UNKNOWN | on(HOSTNAME, "host-a", "host-b"), True),
         ({"flexVolume": {"driver": "example.com"}}, True),
         ({"csi": {"driver": "example-csi.ceph.com"}}, True),
+        ({"csi": {"driver": "linstor.csi.linbit.com"}}, True),  # without its operator
+        ({"csi": {"driver": "dobs.csi.digitalocean.com"}}, False),
         (UNKNOWN | on(ZONE, "zone-b"), False),
         (UNKNOWN | on(HOSTNAME, "host-b"), False),
         ({"csi": {"driver": "rook-ceph.rbd.csi.ceph.com"}}, False),

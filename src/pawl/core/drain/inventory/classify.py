@@ -85,8 +85,10 @@ with the same `part-of` label are assumed to depend on it."""
 
 
 def is_data_store(shape: PodShape) -> bool:
-    """Return whether one of a pod's images is named like a data store."""
-    return any(_image_name(image) in DATA_STORES for image in shape.images)
+    """Return whether one of a pod's images is named like a data store, such as "postgres",
+    "clickhouse-server" or "timescaledb"."""
+    names = (_image_name(image).removesuffix("-server") for image in shape.images)
+    return any(name in DATA_STORES or name.endswith("db") for name in names)
 
 
 def _image_name(image: str) -> str:

@@ -11,7 +11,7 @@ from pawl.core.drain.planning.obstacles import Obstacle
 from pawl.core.drain.planning.pod_data import deleted_host_paths
 from pawl.core.drain.planning.replicated_storage import deletion_obstacles
 from pawl.core.formats.workloads.collector import STORAGE_ANNOTATION
-from pawl.core.formats.workloads.storage_systems import KNOWN_DRIVERS
+from pawl.core.formats.workloads.storage_systems import KNOWN_DRIVERS, OPERATED_DRIVERS
 from pawl.core.model.findings import Code, Subject
 from pawl.core.model.kube.facts import HOSTNAME, Claim, Node, NodeTerm, Pod, Volume, Workloads
 from pawl.core.model.plural import abbreviate
@@ -68,8 +68,10 @@ def unknown_storage(facts: Workloads, nodes: Sequence[Node]) -> dict[str, list[s
     """Return the drivers that pawl does not know, each with those of `nodes` on which it may keep
     replicas. A volume that names a single node is a local one."""
     placements: dict[tuple[str, tuple[NodeTerm, ...]], Volume] = {}
+    systems = {item.system for item in facts.storage}
+    known = [*KNOWN_DRIVERS, *(d for d, system in OPERATED_DRIVERS.items() if system in systems)]
     for volume, _ in _volumes_with_data(facts):
-        is_known = f".{volume.driver}".endswith(tuple(f".{name}" for name in KNOWN_DRIVERS))
+        is_known = f".{volume.driver}".endswith(tuple(f".{name}" for name in known))
         if volume.driver and not is_known and volume.driver not in facts.external_drivers:
             placements[volume.driver, volume.node_terms] = volume
     every = [*{node.name: node for node in (*facts.nodes, *nodes)}.values()]

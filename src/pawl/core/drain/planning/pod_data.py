@@ -25,16 +25,21 @@ SCRATCH_BYTES = 256 << 20
 """That size for other pods, which keep caches, plugins and copied binaries there."""
 LARGE_LIMIT_BYTES = 10 << 30
 """The `sizeLimit` from which an emptyDir that has not been measured counts as data."""
-EPHEMERAL_OWNERS = ("Prometheus/", "Alertmanager/")
+EPHEMERAL_OWNERS = ("Prometheus/", "PrometheusAgent/", "Alertmanager/", "ThanosRuler/")
 """The resources of the Prometheus Operator. They have an emptyDir only if their owner has
 requested no persistent storage."""
 SYSTEM_PATHS = (
     "/boot/", "/dev/", "/etc/", "/lib/", "/opt/cni/", "/proc/", "/run/", "/sys/", "/var/log/",
     "/var/run/", "/var/lib/containerd/", "/var/lib/docker/containers/", "/var/lib/kubelet/",
+    "/bin/", "/sbin/", "/lib64/", "/usr/bin/", "/usr/sbin/", "/usr/lib/", "/usr/lib64/",
+    "/usr/libexec/", "/usr/src/", "/usr/local/bin/", "/usr/share/zoneinfo/",
+    "/usr/share/ca-certificates/", "/usr/local/share/ca-certificates/",
     # `replicated_storage` covers these.
     "/var/lib/longhorn/", "/var/lib/rook/",
 )  # fmt: skip
 """Directories that belong to the node itself, and not to an application."""
+DATA_DISKS = ("/data", "/media/", "/mnt/", "/srv/")
+"""The prefixes of paths that contain an application's data, and not the state of a node's agent."""
 
 
 def pods_with_empty_dirs(facts: Workloads, nodes: Collection[str]) -> list[Pod]:
@@ -89,9 +94,7 @@ def deleted_host_paths(facts: Workloads, deleted: Sequence[Node]) -> Iterator[Ob
     homes: dict[str, set[str]] = defaultdict(set)
     paths: dict[str, set[str]] = defaultdict(set)
     for pod in (p for p in facts.pods if p.node in names and _data_paths(p.shape)):
-        # An agent's files describe its node. pawl replaces etcd's member before its machine.
-        is_agent = _stays(pod) and (pod.namespace == "kube-system" or not is_data_store(pod.shape))
-        if not (is_agent or is_task(pod.owner, pod.shape.runs_to_completion)):
+        if not (_is_agent(pod) or is_task(pod.owner, pod.shape.runs_to_completion)):
             homes[pod.owner].add(pod.node)
             paths[pod.owner].update(_data_paths(pod.shape))
     # The data of a workload without pods can be on any node that its template allows.
@@ -145,6 +148,14 @@ def _data_paths(shape: PodShape) -> list[str]:
 
 def _stays(pod: Pod) -> bool:
     return pod.mirror or kind_of(pod.owner) == "DaemonSet"
+
+
+def _is_agent(pod: Pod) -> bool:
+    """Return whether the pod's files only describe its node."""
+    if pod.namespace == "kube-system":  # pawl replaces etcd's member before its machine.
+        return _stays(pod)
+    has_disk = any(f"{path}/".startswith(DATA_DISKS) for path in pod.shape.host_paths)
+    return _stays(pod) and not (has_disk or is_data_store(pod.shape))
 
 
 def _is_moved(pod: Pod) -> bool:

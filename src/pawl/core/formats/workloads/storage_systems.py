@@ -75,13 +75,18 @@ STORAGE_RESOURCES = (
 KNOWN_DRIVERS = (
     # The systems above. Rook prefixes Ceph's drivers with its namespace.
     "driver.longhorn.io", "csi.ceph.com", "io.openebs.csi-mayastor", "cstor.csi.openebs.io",
-    "linstor.csi.linbit.com", "pxd.portworx.com",
     # Cloud disks, file servers and storage arrays.
     "csi.aws.com", "csi.azure.com", "csi.storage.gke.io", "csi.openstack.org",
     "csi.vsphere.vmware.com", "csi.hetzner.cloud", "nfs.csi.k8s.io", "smb.csi.k8s.io",
-    "csi.trident.netapp.io",
+    "csi.trident.netapp.io", "csi.digitalocean.com", "csi.linode.com", "csi.scaleway.com",
+    "csi.vultr.com", "csi.exoscale.com", "csi.oraclecloud.com", "diskplugin.csi.alibabacloud.com",
+    "nasplugin.csi.alibabacloud.com", "csi.nutanix.com", "csi.hpe.com", "csi.san.synology.com",
+    "csi.proxmox.sinextra.dev", "csi.kubevirt.io", "driver.harvesterhci.io",
 )  # fmt: skip
 """The CSI drivers, or their domains, for which pawl knows whether they store data on nodes."""
+OPERATED_DRIVERS = {"linstor.csi.linbit.com": "LINSTOR", "pxd.portworx.com": "Portworx"}
+"""The drivers of systems that can also run without their operator. Their resources then do not
+exist, and pawl does not know where the data is."""
 
 
 def storage_items(row: StorageResource, item: dict[str, Any]) -> Iterator[StorageItem]:
