@@ -17,7 +17,7 @@ from pawl.core.adapters.kube.paths import segment
 from pawl.core.adapters.kube.storage import read_storage
 from pawl.core.adapters.kube.watch_cache import ObjectIdentity
 from pawl.core.formats.workloads.collector import KIND_SCHEMAS, WorkloadCollector
-from pawl.core.formats.workloads.pod_spec import disk_empty_dirs
+from pawl.core.formats.workloads.pod_spec import disk_empty_dirs, mounts_of
 from pawl.core.model.errors import PawlError
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.kube.api_common import ApiStruct, MetaPart
@@ -104,8 +104,10 @@ class ApiWorkloads:
         }
         found = {}
         for pod in await self._pods_on(node):
-            volumes = [(pod.metadata.uid, name) for name in disk_empty_dirs(pod.spec)]
-            if volumes and all(volume in used for volume in volumes):
+            declared = disk_empty_dirs(pod.spec)
+            # The kubelet neither creates nor reports a volume that no container mounts.
+            volumes = [(pod.metadata.uid, name) for name in declared if mounts_of(pod.spec, name)]
+            if declared and all(volume in used for volume in volumes):
                 found[pod.metadata.uid] = sum(used[volume] for volume in volumes)
         return found
 

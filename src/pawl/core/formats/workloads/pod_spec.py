@@ -93,12 +93,17 @@ def disk_empty_dirs(spec: PodSpecPart) -> dict[str, EmptyDirPart]:
     return {v.name: v.empty_dir for v in volumes if v.empty_dir and not v.empty_dir.medium}
 
 
-def _writable_host_paths(spec: PodSpecPart) -> Iterator[str]:
+def mounts_of(spec: PodSpecPart, volume: str) -> list[MountPart]:
+    """Return the mounts of a volume in all containers."""
     containers = (*(spec.init_containers or ()), *(spec.containers or ()))
+    return [m for c in containers for m in c.volume_mounts or () if m.name == volume]
+
+
+def _writable_host_paths(spec: PodSpecPart) -> Iterator[str]:
     for volume in spec.volumes or ():
         if volume.host_path is None or volume.host_path.type in ("Socket", "CharDevice"):
             continue
-        mounts = [m for c in containers for m in c.volume_mounts or () if m.name == volume.name]
+        mounts = mounts_of(spec, volume.name)
         for mount in mounts or [MountPart()]:  # A webhook may add the mount to a template's pods.
             if not mount.read_only:
                 yield posixpath.normpath(posixpath.join(volume.host_path.path, mount.sub_path))

@@ -19,7 +19,9 @@ VOLUMES = [
     {"name": "data", "emptyDir": {}},
     {"name": "tmp", "emptyDir": {}},
     {"name": "shm", "emptyDir": {"medium": "Memory"}},
+    {"name": "unmounted", "emptyDir": {}},
 ]
+CONTAINER = {"name": "c", "volumeMounts": [{"name": name} for name in ("data", "tmp", "shm")]}
 REPORTED: dict[str, dict[str, int | None]] = {
     "measured": {"data": 5, "tmp": 0, "shm": 100, "claim": 1000},
     "partly": {"data": 5},
@@ -35,7 +37,7 @@ async def measure(directory: Path, summary: tuple[int, object]) -> Workloads:
     pods = [
         {
             "metadata": {"namespace": "shop", "name": uid, "uid": uid, "ownerReferences": [OWNER]},
-            "spec": {"nodeName": "a", "volumes": VOLUMES},
+            "spec": {"nodeName": "a", "volumes": VOLUMES, "containers": [CONTAINER]},
             "status": {"phase": "Running"},
         }
         for uid in REPORTED
