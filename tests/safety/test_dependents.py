@@ -102,6 +102,13 @@ def test_setting_of_another_host_counts(host: Host, counts: bool) -> None:
     assert len(blocked(host)) == counts
 
 
+def test_machine_does_not_depend_on_its_own_other_addresses() -> None:
+    flags = ("--advertise-address=203.0.113.1", "--etcd-servers=https://master-1:2379")
+    addresses = {NODE.name: ("203.0.113.1",)}
+    assert blocked(server(*flags, number=1), node_addresses=addresses) == []
+    assert len(blocked(server(*flags), node_addresses=addresses)) == 2
+
+
 def test_every_name_of_the_machine_counts_in_pawl_yaml() -> None:
     api = replace(CONFIG.api, endpoint="https://203.0.113.1:6443")
     config = replace(CONFIG, api=api, ssh=SshConfig(jump="ana@master-1"))

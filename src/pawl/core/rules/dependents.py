@@ -43,12 +43,8 @@ def address_blockers(
     """Yield a finding for each setting that names one of the machines as a destination."""
     if not machines:
         return
-    owners: dict[str, str] = {}
-    for machine in machines:
-        node = state.node_on(machine.name)
-        others = (node.name, *found.node_addresses.get(node.name, ())) if node else ()
-        owners |= {name.lower(): machine.name for name in (machine.address, *others)}
-    for setting, hosts in (*_own_uses(state, config), *sorted(found.uses.items())):
+    owners = {name: m.name for m in machines for name in _names_of(m, state, found)}
+    for setting, hosts in (*_own_uses(state, config, found), *sorted(found.uses.items())):
         if used := sorted(hosts & owners.keys()):
             names = abbreviate(sorted({owners[host] for host in used}))
             message = f"points to {abbreviate(used)}, which disappears with the machine {names}."
@@ -62,12 +58,22 @@ def address_blockers(
         )
 
 
-def _own_uses(state: ClusterState, config: Config) -> Iterator[tuple[str, frozenset[str]]]:
+def _names_of(machine: Machine | Host, state: ClusterState, found: Destinations) -> set[str]:
+    """Return the addresses and names of a machine and of its node."""
+    node = state.node_on(machine.name)
+    others = (node.name, *found.node_addresses.get(node.name, ())) if node else ()
+    return {name.lower() for name in (machine.address, *others)}
+
+
+def _own_uses(
+    state: ClusterState, config: Config, found: Destinations
+) -> Iterator[tuple[str, frozenset[str]]]:
     """Yield the destinations in pawl.yaml, and in the settings of each host's components."""
     for section, value in msgspec.to_builtins(config).items():
         for key, item in value.items() if isinstance(value, dict) else [("", value)]:
             yield f"{section}{key and '.'}{key} in pawl.yaml", hosts_in(item)
     for host in state.hosts:
+        own = {host.name, *LOOPBACK, *_names_of(host, state, found)}
         settings = [(f"kubeconfig of {name}", url) for name, url in host.api_server_urls.items()]
         for it in host.installed:
             settings += ((f"{flags.name_of(flag)} of {it.component}", flag) for flag in it.flags)
@@ -75,7 +81,7 @@ def _own_uses(state: ClusterState, config: Config) -> Iterator[tuple[str, frozen
             # Each "#" of --etcd-servers-overrides starts another list of servers.
             for hosts in map(hosts_in, text.split("#")):
                 # A list that includes its own host has a working entry as long as that host exists.
-                if hosts.isdisjoint((host.address, host.name, *LOOPBACK)):
+                if hosts.isdisjoint(own):
                     yield f"{name} on {host.name}", hosts
 
 
