@@ -1,7 +1,5 @@
 """pawl edits a Terraform variables file only as the approved plan has announced it."""
 
-from collections.abc import Collection
-
 from pawl.core.model.actions import PublishTemplate
 from pawl.core.model.plan import Plan
 
@@ -11,13 +9,12 @@ def announcement(plan: Plan, file: str, stored: str) -> str:
     return _writes(file) + ("" if stored in _versions(plan) else _replaces(stored))
 
 
-def edit_blocker(plan: Plan, file: str, stored: str, withdrawn: Collection[str]) -> str | None:
-    """Return why a run may not replace the version `stored` in a file, or None. `withdrawn` are the
-    versions to which the run may have returned after a failed canary."""
+def edit_blocker(plan: Plan, file: str, stored: str) -> str | None:
+    """Return why a run may not replace the version `stored` in a file, or None."""
     announced = "".join(s.why for s in plan.steps if isinstance(s.action, PublishTemplate))
     if _writes(file) not in announced:
         return f"the approved plan does not name {file}."
-    if stored not in (*_versions(plan), *withdrawn) and _replaces(stored) not in announced:
+    if stored not in _versions(plan) and _replaces(stored) not in announced:
         return f"the version has changed to {stored!r} since the plan was made."
     return None
 

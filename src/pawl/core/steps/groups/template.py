@@ -8,7 +8,7 @@ from pawl.core.engine import gate
 from pawl.core.engine.context import Context, Interrupted
 from pawl.core.model.actions import PublishTemplate
 from pawl.core.model.actions.action import is_unread
-from pawl.core.model.actions.groups import PREVIOUS, REVISION, WITHDRAWN, GroupAction
+from pawl.core.model.actions.groups import REVISION, WITHDRAWN, GroupAction
 from pawl.core.model.conditions import HOLDS, Unknown, Verdict, Violated
 from pawl.core.model.errors import StepFailed
 from pawl.core.model.events import Milestone, TerraformChecked
@@ -210,8 +210,7 @@ async def _is_edit_announced(ctx: Context, action: PublishTemplate) -> Verdict:
     templates = ctx.ports.templates
     if templates is None or not (file := templates.version_file(action.group, action.target)):
         return HOLDS
-    withdrawn = [step.milestones.get(PREVIOUS, "") for step in ctx.view().steps.values()]
-    if why := edit_blocker(ctx.plan, file, templates.stored_version(action.group), withdrawn):
+    if why := edit_blocker(ctx.plan, file, templates.stored_version(action.group)):
         return Violated(
             f"pawl does not write the version of group {action.group} to {file}, because {why} "
             f"Set the version to {action.target} there yourself and run `pawl run`, or run "
