@@ -236,6 +236,16 @@ def test_without_a_key_the_signature_is_kept_for_the_hosts(
         assert not verified.needs_host_key
 
 
+def test_local_directory_needs_a_trusted_key_only_if_it_is_signed(
+    place: Path, tmp_path: Path, signers: tuple[Signer, Signer]
+) -> None:
+    unsigned = fetch(tmp_path, packages=str(place))
+    assert unsigned.verified_by
+    assert not unsigned.needs_host_key
+    signers[0].signs(place)
+    assert fetch(tmp_path, packages=str(place)).needs_host_key
+
+
 def test_signed_index_does_not_cover_a_cached_package_that_it_omits(
     place: Path, tmp_path: Path, signers: tuple[Signer, Signer]
 ) -> None:

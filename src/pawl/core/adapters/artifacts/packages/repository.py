@@ -155,6 +155,9 @@ class PackageRepository:
         if self._key:
             return artifact
         index = self._indexes.load([file.sha256 for file in artifact.files if file.package])
+        has_signature = index or any(file.name.endswith(".rpm") for file in artifact.files)
+        if not has_signature and not is_url(self._location):
+            return artifact  # The operator has put these files on the workstation, like pawl.yaml.
         return replace(artifact, needs_host_key=True, signed_index=index)
 
     def _save_index(self, index: _Index, checksums: list[str]) -> None:
