@@ -5,7 +5,7 @@ import json
 import pytest
 
 from pawl.core.model.changes import UnannouncedChange
-from pawl.core.model.errors import FileChanged
+from pawl.core.model.errors import ChangedOutside
 from pawl.core.rules.invariants import violations
 from support.sampling import full
 from support.sim.drill import API, CONTROL_PLANE, Drill
@@ -72,7 +72,7 @@ async def test_write_that_meets_another_change_is_reported_and_repeated() -> Non
 
     def reject(_: object) -> None:
         if pending:
-            raise FileChanged(pending.pop())
+            raise ChangedOutside(pending.pop())
 
     d.world.on("before", "stop", f"cp-2/{API}", reject)
     assert await d.pawl(f"upgrade --to {NEW} --yes") == 0, d.out

@@ -29,7 +29,7 @@ from pawl.core.model.actions.action import Action, ComponentAction
 from pawl.core.model.changes import UnannouncedChange
 from pawl.core.model.errors import (
     ArtifactError,
-    FileChanged,
+    ChangedOutside,
     PawlError,
     Refused,
     StepFailed,
@@ -253,7 +253,7 @@ class StepRunner:
             except (Temporary, Unreachable) as error:
                 if (lost := self._run.fence.lost) is not None:
                     raise lost from error  # Losing the fence is the root cause of the error.
-                if isinstance(error, FileChanged):
+                if isinstance(error, ChangedOutside):
                     ctx.report_change(error.change)
                 if attempt == TRANSIENT_ATTEMPTS - 1:
                     raise

@@ -35,9 +35,9 @@ class UnannouncedChange(msgspec.Struct, frozen=True, kw_only=True):
         diff: The lines of the diff from the expected to the actual content.
         is_restored: Whether the subject has the expected content again. If not, the run's verdict
             reports a problem.
-        foreign_at: The Unix time at which another process changed this file on a host, or None if
-            the difference is the result of a step. Such a change has no diff, and is a task for
-            the operator instead of a part of the verdict.
+        foreign_at: The Unix time at which another process changed the subject, or None if the
+            difference is the result of a step. Such a change has no diff, and is a task for the
+            operator instead of a part of the verdict. For an object, it is when pawl noticed.
     """
 
     subject: str
@@ -46,9 +46,10 @@ class UnannouncedChange(msgspec.Struct, frozen=True, kw_only=True):
     foreign_at: float | None = None
 
     def foreign_sentence(self) -> str:
-        host, _, path = self.subject.partition(":")
+        host, is_file, path = self.subject.partition(":/")  # An object's name can have a colon.
+        name = f"/{path} on {host}" if is_file else self.subject
         at = datetime.fromtimestamp(self.foreign_at or 0, UTC)
-        return f"{path} on {host} was changed outside pawl at {at:%Y-%m-%d %H:%M:%S} UTC."
+        return f"{name} was changed outside pawl at {at:%Y-%m-%d %H:%M:%S} UTC."
 
 
 class ObjectUpdate(msgspec.Struct, frozen=True, kw_only=True):

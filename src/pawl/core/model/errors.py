@@ -100,9 +100,9 @@ class CheckExpired(Temporary):
     The caller should repeat the check and retry."""
 
 
-class FileChanged(Temporary):
-    """A write had no effect, because another process has changed the file since pawl read it. The
-    next attempt edits the new content."""
+class ChangedOutside(Temporary):
+    """A write had no effect, because another process has changed the file or object since pawl
+    read it. The next attempt edits the new content."""
 
     def __init__(self, change: UnannouncedChange) -> None:
         self.change = change

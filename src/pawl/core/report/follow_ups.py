@@ -94,8 +94,8 @@ def _foreign_change_tasks(events: Sequence[AnyEvent]) -> Iterator[str]:
     changes = (e.change for e in of_type(events, ChangeFound) if e.change.foreign_at is not None)
     for change in {change.subject: change for change in changes}.values():
         yield (
-            f"{change.foreign_sentence()} Stop the tool that writes it, or update its copy of the "
-            "file. Otherwise it can undo the run's changes."
+            f"{change.foreign_sentence()} Stop the tool that writes it, or update its copy. "
+            "Otherwise it can undo the run's changes."
         )
 
 

@@ -25,9 +25,9 @@ from pawl.core.adapters.hosts.remote_output import RemoteResult
 from pawl.core.adapters.hosts.responses import parsing_output_of
 from pawl.core.model.changes import UnannouncedChange
 from pawl.core.model.errors import (
+    ChangedOutside,
     CheckExpired,
     Fenced,
-    FileChanged,
     PawlError,
     StepFailed,
     Temporary,
@@ -213,7 +213,7 @@ class SshHosts:
                 file=self._layout.epoch_file,
             )
         if result.code == EXIT_AGAIN and (changes := foreign_changes(host, result.out)):
-            raise FileChanged(changes[0])
+            raise ChangedOutside(changes[0])
         if result.code in (EXIT_AGAIN, EXIT_LATE):
             kind = CheckExpired if result.code == EXIT_LATE else Temporary
             raise kind(f"{host} has not run `{verb}` yet: {reason}.", delay=1.0)
@@ -470,7 +470,7 @@ class SshHosts:
     async def write_file(
         self, host: str, path: str, before: str | None, after: str, epoch: int
     ) -> None:
-        """Replace a file on a host atomically. Raise the retryable error `FileChanged` if its
+        """Replace a file on a host atomically. Raise the retryable error `ChangedOutside` if its
         current content differs from the expected content, `before`."""
         old = "absent" if before is None else hashlib.sha256(before.encode()).hexdigest()
         new = hashlib.sha256(after.encode()).hexdigest()

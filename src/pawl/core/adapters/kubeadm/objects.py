@@ -1,5 +1,6 @@
 """Reads and writes the objects that kubeadm manages, and saves them on a host for a rollback."""
 
+import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -12,7 +13,7 @@ from pawl.core.adapters.kube.paths import object_path, segment
 from pawl.core.formats.diffs import Json, comparable, object_diff
 from pawl.core.formats.kubeadm_objects import KUBEADM_CONFIG, Objects
 from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
-from pawl.core.model.errors import StepFailed, Temporary, Unreachable
+from pawl.core.model.errors import ChangedOutside, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.add_ons import KUBEADM_ADD_ONS
 from pawl.core.model.json_input import decode_json
 from pawl.core.model.kube.kinds import PATHS
@@ -73,6 +74,9 @@ async def _replace(client: KubeClient, subject: str, before: Json | None, after:
             request = "PUT", path, after | {"metadata": after["metadata"] | version}
         if await client.done(*request, 409):
             return
+    # An autoscaler, or pawl's own write whose response was lost, is no tool to stop.
+    if before and all([await differences(client, {subject: each}) for each in (before, after)]):
+        raise ChangedOutside(UnannouncedChange(subject=subject, diff=(), foreign_at=time.time()))
     raise Temporary(f"{subject} has changed since it was read.", delay=1.0)
 
 

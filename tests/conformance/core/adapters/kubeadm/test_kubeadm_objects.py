@@ -17,7 +17,7 @@ from pawl.core.formats.diffs import comparable, object_diff
 from pawl.core.formats.kubeadm_objects import KUBEADM_CONFIG, announced, main_container
 from pawl.core.model.actions import SetAddOnImages, SyncKubeadmConfig
 from pawl.core.model.changes import ObjectUpdate
-from pawl.core.model.errors import StepFailed, Unreachable
+from pawl.core.model.errors import ChangedOutside, StepFailed, Temporary, Unreachable
 from pawl.core.model.facts.add_ons import KUBE_PROXY
 from pawl.core.rules.coredns import WORKLOAD as COREDNS
 from support.kube_apiserver import Api, api_server
@@ -277,6 +277,30 @@ async def test_objects_that_pawl_0_6_left_overwritten_are_restored(node: Node, s
     await roll_back(node, OLD, before)
     before[KUBE_PROXY]["spec"]["minReadySeconds"] = 10
     assert before.items() <= (await snapshot(node)).items()
+
+
+@pytest.mark.conda
+async def test_object_that_changes_after_it_was_read_is_kept_and_named(node: Node) -> None:
+    await node.init(PREBUILT[0])
+
+    async def prepare(subject: str) -> ObjectUpdate:
+        before = comparable(await node.get(subject))
+        after = before | {"metadata": before["metadata"] | {"labels": {"by": "pawl"}}}
+        return ObjectUpdate(before={subject: before}, after={subject: after})
+
+    role = "kube-system/Role/kubeadm:kubelet-config"
+    update = await prepare(role)
+    await node.patch(role, {"rules": [RULE]})
+    with pytest.raises(ChangedOutside, match=f"^{role} was changed outside pawl at 2"):
+        await node.kubeadm.write(update)
+    assert (await node.get(role))["rules"] == [RULE]
+
+    scaled, repeated = await prepare(COREDNS), await prepare(role)
+    await node.patch(COREDNS, {"spec": {"replicas": 7}})
+    await node.kubeadm.write(repeated)
+    for update in (scaled, repeated):
+        with pytest.raises(Temporary, match="has changed since it was read"):
+            await node.kubeadm.write(update)
 
 
 def drop_connection_after_each_write(node: Node, writes: list[str]) -> None:
