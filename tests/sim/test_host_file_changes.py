@@ -36,5 +36,7 @@ async def test_plan_announces_each_migration_of_kubeadm_once() -> None:
     )
     assert lines_of(plan, f"cp-1:{kubeadm_flags.FILE}") == [f"- {flag}" for flag in flags]
     assert len(lines_of(plan, f"cp-1:{kubeadm_flags.INSTANCE_CONFIG}")) == 1
+    (annotation,) = lines_of(plan, "Node/cp-1")
+    assert annotation.startswith(f"- metadata.annotations.{kubeadm_flags.SOCKET_ANNOTATION}")
     kubeconfigs = [c.subject for c in plan.changes or () if c.subject.endswith("kubelet.conf")]
     assert sorted(kubeconfigs) == [f"cp-{n}:{kubeadm_flags.KUBECONFIG}" for n in (1, 2, 3)]

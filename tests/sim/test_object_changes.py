@@ -39,7 +39,7 @@ async def approve(drill: Drill) -> None:
 async def test_plan_counts_the_objects_and_details_show_their_diffs() -> None:
     drill = small_drill()
     assert await drill.pawl(f"plan --to {NEW}") == 0
-    assert re.search(r"Changes +2 objects", drill.out)  # The other one is kubeadm-config.
+    assert re.search(r"Changes +6 objects", drill.out)  # with kubeadm-config and four Nodes
     assert "spec.replicas" not in drill.out
     assert await drill.pawl(f"plan --to {NEW} --details") == 0
     assert f"  {SUBJECT}\n    - spec.replicas: 30\n    + spec.replicas: 60\n" in drill.out

@@ -58,6 +58,8 @@ async def test_master_taint_is_removed_only_if_its_successor_is_present() -> Non
     cluster.world.nodes["cp-1"].taints = [MASTER_TAINT, CONTROL_PLANE_TAINT]
     cluster.world.nodes["cp-2"].taints = [MASTER_TAINT]
     plan = build_plan(cluster, Target(kubernetes="1.26.3"), releases=RELEASES)
+    announced = [(c.subject, c.diff) for c in plan.changes or () if c.subject.startswith("Node/")]
+    assert announced == [("Node/cp-1", (f"- spec.taints[]: {MASTER_TAINT.key}",))]
     result = await run_plan(cluster, plan)
     assert result.outcome == "done", result.why
     taints = {node.name: node.taints for node in cluster.state().nodes}

@@ -1,4 +1,4 @@
-"""Announce the files that a plan's steps change on the hosts.
+"""Announce the files that a plan's steps change on the hosts, and kubeadm's migrations of Nodes.
 
 pawl edits only the image and the flags of a component, and takes only the migrations that are
 listed here from kubeadm (`adapters.kubeadm.kubelet_files`).
@@ -6,12 +6,14 @@ listed here from kubeadm (`adapters.kubeadm.kubelet_files`).
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from pawl.core.formats.diffs import flag_diff
 from pawl.core.model.actions import MigrateKubeletConfig, UpgradeNode
 from pawl.core.model.actions.action import Action
 from pawl.core.model.changes import AnnouncedChange
 from pawl.core.model.facts import edits, flags, kubeadm_flags
-from pawl.core.model.facts.cluster import ClusterState, Installed
+from pawl.core.model.facts.cluster import ClusterState, Installed, Node
 from pawl.core.model.graceful_stop import GracefulStop
 from pawl.core.model.plan import Plan
 from pawl.core.model.settings.layout import KUBELET_CONFIG, STATIC_PODS, LayoutConfig
@@ -20,11 +22,13 @@ from pawl.core.model.version_table import (
     KUBEADM_INSTANCE_CONFIG_SINCE,
     KUBEADM_LOCAL_KUBELET_SINCE,
 )
+from pawl.core.rules.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
 from pawl.core.rules.skew import has_only_local_api_server
 
 _API_SERVER = "kube-apiserver"
-_FileDiff = tuple[str, tuple[str, ...]]
-"""A file, named "HOST:PATH", and its diff."""
+_SOCKET_ANNOTATION = f"metadata.annotations.{kubeadm_flags.SOCKET_ANNOTATION}"
+_Diff = tuple[str, tuple[str, ...]]
+"""A file, named "HOST:PATH", or a Node, named "Node/NAME", and its diff."""
 
 
 def file_changes(plan: Plan, state: ClusterState, layout: LayoutConfig) -> list[AnnouncedChange]:
@@ -43,7 +47,12 @@ def file_changes(plan: Plan, state: ClusterState, layout: LayoutConfig) -> list[
                 if path := layout.manifest_of(name) or old.flags_file:
                     diffs.append((f"{host.name}:{path}", _component_diff(old, new)))
         changes += [
-            AnnouncedChange(step=step.id, kind="file", subject=subject, diff=diff)
+            AnnouncedChange(
+                step=step.id,
+                kind="file" if ":" in subject else "object",
+                subject=subject,
+                diff=diff,
+            )
             for subject, diff in diffs
         ]
     return changes
@@ -71,6 +80,7 @@ class _Kubelets:
 
     def __init__(self, state: ClusterState) -> None:
         self._node_hosts = {node.name: node.host or node.name for node in state.nodes}
+        self._nodes = {node.host or node.name: node for node in state.nodes}
         self._flags = {host.name: host.component("kubelet").flags for host in state.hosts}
         self._minors = {n.host or n.name: m for n in state.nodes if (m := minor_of(n.kubelet))}
         self._remote_servers = {
@@ -79,7 +89,7 @@ class _Kubelets:
             if host and not has_only_local_api_server(host.name, "kubelet", state)
         }
 
-    def diffs(self, action: Action) -> Iterator[_FileDiff]:
+    def diffs(self, action: Action) -> Iterator[_Diff]:
         if isinstance(action, UpgradeNode):
             name, runs_kubeadm = self._node_hosts.get(action.node, ""), bool(action.kubeadm)
         elif isinstance(action, MigrateKubeletConfig):
@@ -91,13 +101,31 @@ class _Kubelets:
         minor = Minor.parse(action.target)
         has_socket = flags.value_of(self._flags[name], kubeadm_flags.SOCKET_FLAG)
         source = minor_of(action.source) or minor
+        node = self._nodes.get(name)
         if runs_kubeadm:
+            if node:
+                yield f"Node/{node.name}", self._upgrade_node(node, action.target)
             yield from self._upgrade(name, action.target)
-        elif minor < KUBEADM_INSTANCE_CONFIG_SINCE <= source and not has_socket:
-            line = f"+ {kubeadm_flags.SOCKET_FLAG}, with the socket from instance-config.yaml"
-            yield f"{name}:{kubeadm_flags.FILE}", (line,)
+        elif minor < KUBEADM_INSTANCE_CONFIG_SINCE <= source:
+            if node:
+                yield f"Node/{node.name}", (f"+ {_SOCKET_ANNOTATION}, if it is missing",)
+            if not has_socket:
+                line = f"+ {kubeadm_flags.SOCKET_FLAG}, with the socket from instance-config.yaml"
+                yield f"{name}:{kubeadm_flags.FILE}", (line,)
 
-    def _upgrade(self, name: str, version: str) -> Iterator[_FileDiff]:
+    def _upgrade_node(self, node: Node, version: str) -> tuple[str, ...]:
+        host, minor, lines = node.host or node.name, Minor.parse(version), []
+        if has_obsolete_master_taint(node, version):
+            self._nodes[host] = replace(node, taints=())  # The later steps find none to remove.
+            lines.append(f"- spec.taints[]: {MASTER_TAINT.key}")
+        # A kubelet that an OS update has upgraded still has its flag.
+        has_flag = flags.value_of(self._flags[host], kubeadm_flags.SOCKET_FLAG)
+        is_pending = has_flag or self._minors.get(host, minor) < KUBEADM_INSTANCE_CONFIG_SINCE
+        if is_pending and minor >= KUBEADM_INSTANCE_CONFIG_SINCE:
+            lines.append(f"- {_SOCKET_ANNOTATION}, if instance-config.yaml has the socket")
+        return tuple(lines)
+
+    def _upgrade(self, name: str, version: str) -> Iterator[_Diff]:
         minor, before = Minor.parse(version), self._flags[name]
         after = kubeadm_flags.left(before, version)
         socket = flags.value_of(before, kubeadm_flags.SOCKET_FLAG)

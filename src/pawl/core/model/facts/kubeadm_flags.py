@@ -12,6 +12,7 @@ FILE = "/var/lib/kubelet/kubeadm-flags.env"
 INSTANCE_CONFIG = "/var/lib/kubelet/instance-config.yaml"
 KUBECONFIG = "/etc/kubernetes/kubelet.conf"
 SOCKET_FLAG, SOCKET_FIELD = "--container-runtime-endpoint", "containerRuntimeEndpoint"
+SOCKET_ANNOTATION = "kubeadm.alpha.kubernetes.io/cri-socket"
 
 
 def takes_out(minor: str, flag: str) -> bool:

@@ -71,7 +71,7 @@ def announced(flags: str) -> set[str]:
         cluster="test", taken_at=0.0, hosts=(host,), nodes=(NodeFact(name=HOST, kubelet=OLD),)
     )
     changes = file_changes(plan, state, LayoutConfig(kind="kubeadm"))
-    return {change.subject.partition(":")[2] for change in changes if change.diff}
+    return {c.subject.partition(":")[2] for c in changes if c.diff and c.kind == "file"}
 
 
 async def prepare(node: Node, config: str, flags: str) -> None:
