@@ -17,7 +17,7 @@ def migration_obstacle(state: ClusterState, minor: Minor) -> str | None:
     configuration, or None if it can.
 
     kubeadm's migration library only upgrades from releases that it knows, and never downgrades.
-    Otherwise both its CoreDNSMigration preflight check and its addon phase fail.
+    pawl has the same limits, because no dry run shows whether the new release accepts a Corefile.
     """
     # A target without release data is checked like the nearest version that has data.
     minor = max(min(KUBEADM_COREDNS), min(minor, max(KUBEADM_COREDNS)))

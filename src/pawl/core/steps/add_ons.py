@@ -32,7 +32,7 @@ from pawl.core.rules.add_ons import unfinished_remedy
 from pawl.core.steps import component, kubeadm_objects, proxy_rollout, staging
 from pawl.core.steps.destinations import admits_new_pods
 from pawl.core.steps.executors import performs
-from pawl.core.steps.kubeadm import is_superseded
+from pawl.core.steps.kubeadm import is_superseded, require_kubeadm
 from pawl.core.steps.pod_network import require_pod_network
 
 INSTANCE_POLL_SECONDS = 5.0
@@ -49,9 +49,7 @@ async def upgrade_add_ons(action: UpgradeAddOns, ctx: Context) -> str:
     Missing add-ons are skipped. kubeadm would reinstall them, even if a network plugin has replaced
     kube-proxy (kubernetes/kubeadm#3137).
     """
-    kubeadm, host, version = ctx.ports.kubeadm, action.host, action.target
-    if kubeadm is None:
-        raise StepFailed("`layout.kind` is no longer kubeadm. Create a new plan with `pawl plan`.")
+    kubeadm, host, version = require_kubeadm(ctx), action.host, action.target
     config = await ctx.ports.kube.kubeadm_state()
     if is_superseded(ctx, version, config):
         return f"kubeadm-config already specifies Kubernetes {config.version}."

@@ -56,7 +56,7 @@ class PodConfiguration:
 
 @performs(UpgradeControlPlaneNode)
 async def upgrade_control_plane_node(action: UpgradeControlPlaneNode, ctx: Context) -> str:
-    """Upgrade a control plane node: drain it, run kubeadm and remove it from the load balancer,
+    """Upgrade a control plane node: drain it, migrate it and remove it from the load balancer,
     then stop, install, start and verify its components, and return it to service."""
     host, pods = action.host, action.restarts
     before = await wait_for_host(ctx, host)

@@ -106,7 +106,7 @@ async def upgrade_node(action: UpgradeNode, ctx: Context) -> str:
 
     while await kubelet.needs_stop():
         await kubelet.prepare()
-        # If pawl has stopped a static pod, an earlier attempt has already run kubeadm.
+        # If pawl has stopped a static pod, an earlier attempt has already migrated the files.
         if not any(ctx.state.installed(host, pod).stopped_by_pawl for pod in action.restarts):
             await run_kubeadm(ctx, host, action)
         drained = [partial(is_drained, ctx, action)] if is_untouched else []

@@ -2,15 +2,14 @@
 
 from typing import Any
 
-from pawl.core.adapters.kube.client import CONFLICT_ATTEMPTS, KubeClient
+from pawl.core.adapters.kube.client import KubeClient
 from pawl.core.adapters.kube.paths import namespaced_path, object_path
 from pawl.core.adapters.kube.port import node_path
-from pawl.core.model.errors import Temporary
 from pawl.core.model.facts.add_ons import KUBE_PROXY
+from pawl.core.model.facts.kubeadm_flags import SOCKET_ANNOTATION
 from pawl.core.model.kube.kinds import PATHS
 
 NAMESPACE = "kube-system"
-_CRI_SOCKET = "kubeadm.alpha.kubernetes.io/cri-socket"
 _UNBALANCED_NODES = (
     "node-role.kubernetes.io/control-plane,node.kubernetes.io/exclude-from-external-load-balancers"
 )
@@ -38,12 +37,9 @@ async def replace_control_plane_proxies(client: KubeClient) -> None:
 
 async def annotate_cri_socket(client: KubeClient, node: str, socket: str | None) -> None:
     """Add the CRI socket annotation to a Node that lacks it, or remove it if `socket` is None."""
-    for _ in range(CONFLICT_ATTEMPTS):  # The kubelet can update the status in between.
-        found = await client.find(node_path(node), Json)
-        if not found or (_CRI_SOCKET in found["metadata"].get("annotations", {})) == bool(socket):
-            return
-        version = found["metadata"]["resourceVersion"]
-        body = {"metadata": {"resourceVersion": version, "annotations": {_CRI_SOCKET: socket}}}
-        if await client.done("PATCH", node_path(node), body, 409, patch=True):
-            return
-    raise Temporary(f"node {node} has changed since it was read.", delay=1.0)
+
+    def change(found: Json) -> Json | None:
+        is_done = (SOCKET_ANNOTATION in found["metadata"].get("annotations", {})) == bool(socket)
+        return None if is_done else {"metadata": {"annotations": {SOCKET_ANNOTATION: socket}}}
+
+    await client.update(node_path(node), Json, change, f"annotate node {node}", missing_ok=True)

@@ -40,7 +40,7 @@ class Capabilities(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         static_pods: The control plane runs in static pods, which pawl inspects through the CRI.
         kubelet_packages: The kubelet is installed from OS packages by default.
-        kubeadm_phases: pawl reads kubeadm-config, and runs kubeadm's upgrade phases on each node.
+        kubeadm_phases: pawl reads kubeadm-config, and writes what kubeadm's upgrade renders.
         bundled_add_ons: The installer upgrades kube-proxy and CoreDNS.
         certificate_renewal: The installer can renew the control plane's certificates.
     """
