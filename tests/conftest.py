@@ -23,7 +23,7 @@ os.environ["PAWL_CHANGELOGS"] = "/nonexistent"  # Nor may cached or downloaded r
 os.umask(0o022)  # The permissions of test files must not depend on the developer's umask.
 
 settings.register_profile(
-    "busy machine", deadline=None, suppress_health_check=[HealthCheck.too_slow]
+    "busy machine", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )
 settings.load_profile("busy machine")
 

@@ -210,7 +210,9 @@ def test_replanning_after_a_crash_at_any_step_reaches_the_same_state(
         crashed = full.steps[crash_index].action.during(crashed)
     remaining = plan(crashed, target, conf, releases=RELEASES, waivers=(SKEW_WAIVER,))
     ids = [s.id for s in full.steps]
-    assert {s.id for s in remaining.steps} <= set(ids)
+    # Once an API server serves the new version, the nodes' staging moves to their own phase.
+    early = {i.replace("control-plane/", "nodes/", 1) for i in ids if "/stage/" in i}
+    assert {s.id for s in remaining.steps} <= {*ids, *early}
     hit = ids[crash_index].rsplit("/", 1)[-1]  # an earlier step may restart the stopped component
     finished = {
         i

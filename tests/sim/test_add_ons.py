@@ -15,6 +15,8 @@ from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan, Target
 from pawl.core.model.settings.add_ons import AddOnConfig
 from pawl.core.model.settings.config import Config
+from pawl.core.model.version import Minor
+from pawl.core.model.version_table import KUBEADM_COREDNS
 from pawl.core.planning import render
 from pawl.simulator import dry_run
 from pawl.simulator.cluster import SimCluster
@@ -178,15 +180,14 @@ async def test_outdated_kube_proxy_is_upgraded_alone() -> None:
 
 @virtual
 async def test_kube_proxy_rolls_back_one_round_after_two_node_upgrades() -> None:
-    """Nodes on 1.33 are first upgraded at 1.36. The plan does not know that release's CoreDNS."""
+    """Nodes on 1.33 are first upgraded at 1.36."""
     cluster = SimCluster(kubeadm=True, elections=None, workers=1, kubernetes="1.33.0")
     between = {f"1.{minor}": f"1.{minor}.0" for minor in (34, 35, 36)}
-    before = releases(cluster)
     assert (
         await run_plan(cluster, build_plan(cluster, TARGET, releases=between))
     ).outcome == "done"
     await roll_back(cluster)
-    assert releases(cluster) == {**before, "kube-proxy": "1.36.0"}
+    assert releases(cluster) == {"coredns": KUBEADM_COREDNS[Minor(1, 36)], "kube-proxy": "1.36.0"}
 
 
 @virtual

@@ -2,16 +2,15 @@
 
 from pawl.app.cluster import Cluster
 from pawl.app.planning.late_findings import with_findings
-from pawl.core.model.actions import RepairMachine, ReplaceMachine
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.plan import Plan
+from pawl.core.planning.groups import deleted_hosts
 from pawl.core.rules import dependents
 
 
 async def with_address_findings(cluster: Cluster, plan: Plan, state: ClusterState) -> Plan:
     """Return the plan with its waived findings about addresses. Raise `Refused` for any other."""
-    actions = (step.action for step in plan.steps)
-    hosts = {a.host for a in actions if isinstance(a, ReplaceMachine | RepairMachine)}
+    hosts = deleted_hosts(plan.steps)
     lost = [m for group in state.groups for m in dependents.vanishing(group) if m.name in hosts]
     if not lost:
         return plan

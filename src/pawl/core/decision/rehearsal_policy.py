@@ -65,15 +65,20 @@ def rehearsal_blocker(plan: Plan, view: RunState, policy: PolicyConfig) -> str |
 
     A run that has started is never blocked, even if the policy was enabled later.
     """
-    if view.run or not control_plane_hops(plan) or view.approved(plan.digest, ACCEPT_FAILURE):
+    if view.run:
+        return None
+    has_failed = has_failed_rehearsal(plan, view)
+    if not has_failed and not policy.require_rehearsal:
+        return None
+    if not control_plane_hops(plan) or view.approved(plan.digest, ACCEPT_FAILURE):
         return None
     digest, rehearsal = plan.digest[:12], view.rehearsals.get(plan.digest)
-    if has_failed_rehearsal(plan, view):
+    if has_failed:
         return (
             "The upgrade failed its rehearsal. Fix the findings and rehearse again, or accept "
             f"them: pawl approve {digest} {ACCEPT_FAILURE} --reason REASON"
         )
-    if policy.require_rehearsal and (rehearsal is None or rehearsal.verdict is not Verdict.PASSED):
+    if rehearsal is None or rehearsal.verdict is not Verdict.PASSED:
         return (
             f"The plan needs a rehearsal (policy.require_rehearsal): pawl check rehearse {digest}"
         )

@@ -9,19 +9,19 @@ kubeadm configures a joining control plane machine from kubeadm-config, so that 
 just before the template. `planning.stacked_etcd` chooses the etcd release of such machines.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from pawl.core.model.actions import PublishTemplate, ReplaceMachine, VerifyGroup
+from pawl.core.model.actions import PublishTemplate, RepairMachine, ReplaceMachine, VerifyGroup
 from pawl.core.model.actions.groups import MemberChange
 from pawl.core.model.actions.maintenance import NO_MAINTENANCE
 from pawl.core.model.facts import machines
 from pawl.core.model.facts.cluster import ClusterState
 from pawl.core.model.facts.groups import Group, Machine
 from pawl.core.model.findings import Code
-from pawl.core.model.plan import Phase
+from pawl.core.model.plan import Phase, Step
 from pawl.core.model.settings.groups import GroupConfig
 from pawl.core.model.version import Version
 from pawl.core.planning import joining, maintenance
@@ -348,3 +348,8 @@ def _prefix(draft: Draft, group: Group, target: Version) -> str:
     if group.role == "control-plane":
         return f"{_hop_prefix(draft, target)}/{group.name}"
     return f"{_phase(group)}/{target}/{group.name}"
+
+
+def deleted_hosts(steps: Iterable[Step]) -> set[str]:
+    """Return the hosts whose machines the steps delete."""
+    return {s.action.host for s in steps if isinstance(s.action, ReplaceMachine | RepairMachine)}

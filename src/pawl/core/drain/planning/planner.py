@@ -101,6 +101,7 @@ class DrainPlanner:
         )
         moved = {w.key: w for w in plan.workloads}
         others = (o for o in unmoved.obstacles if o.workload and o.workload not in moved)
+        others = (o for o in others if o not in plan.obstacles)  # such as annotation errors
         return replace(
             plan,
             workloads=tuple(moved.get(w.key, w) for w in unmoved.workloads),
