@@ -177,7 +177,7 @@ async def test_file_that_changes_after_it_was_read_is_not_overwritten(node: Node
     (node.directory / f"opt/kubelet/{NEW}/kubeadm").rename(real)
     edit = f"[ -e {real}.ran ] || echo 'podPidsLimit: 7' >>{KUBELET_CONFIG}; : >{real}.ran"
     release = await node.stage(NEW, f'{edit}; exec {real} "$@"')
-    with pytest.raises(Temporary, match=r"config\.yaml was modified"):
+    with pytest.raises(Temporary, match=r"config\.yaml on admin was changed outside pawl"):
         await node.kubeadm.upgrade(HOST, "node", release, 1)
     await node.kubeadm.upgrade(HOST, "node", release, 1)
     assert files_of(node)[KUBELET_CONFIG] == f"{CONFIG}podPidsLimit: 7\n{SOCKET_LINE}"
