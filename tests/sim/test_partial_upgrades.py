@@ -153,6 +153,15 @@ async def test_overwritten_objects_are_restored_by_a_resume_or_an_abort(
     assert (cluster.world.overwritten, cluster.world.kubeadm_config) == (None, version)
 
 
+@pytest.mark.parametrize("loss", ["", "The CRI socket is lost."])
+@virtual
+async def test_abort_restores_the_kubelet_files_or_reports_the_loss(loss: str) -> None:
+    cluster, upgrade = await interrupted_by_pawl_0_6()
+    cluster.world.rewritten_kubelets["cp-1"] = loss
+    await abort(cluster, upgrade)
+    assert (loss or "s configuration on cp-1.") in str(cluster.journal.entries)
+
+
 @virtual
 async def test_abort_reports_a_dead_host_that_may_have_overwritten_objects() -> None:
     cluster, upgrade = await interrupted_by_pawl_0_6()

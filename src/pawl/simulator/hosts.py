@@ -293,6 +293,12 @@ class SimKubeadm(SimPort):
         world, _ = await self._hosts.reach(host)
         return world.overwritten
 
+    async def restore_kubelet_files(self, host: str, epoch: int) -> bool:
+        world, _ = await self._hosts.reach(host)
+        if world.rewritten_kubelets.get(host):
+            raise StepFailed(world.rewritten_kubelets[host])
+        return world.rewritten_kubelets.pop(host, None) is not None
+
     async def restore_cri_socket(self, host: str, node: str, epoch: int) -> None:
         world, _ = await self._hosts.guarded(host, epoch)
         world.configured.add(f"{host} cri-socket")

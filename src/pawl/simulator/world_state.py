@@ -163,6 +163,8 @@ class WorldState(ABC):
     unpullable_images: frozenset[str] = frozenset()
     """Short names of images that the registry does not have."""
     overwritten: ObjectUpdate | None = None  # It reverts a `kubeadm upgrade apply` of pawl 0.6.
+    rewritten_kubelets: dict[str, str] = field(default_factory=dict)
+    """The hosts on which pawl 0.6 left kubeadm's files, each with what is lost for good, or ""."""
     object_updates: tuple[ObjectUpdate, ...] = ()
     """What kubeadm's dry runs show that the steps do to its objects."""
     foreign_changes: tuple[UnannouncedChange, ...] = ()

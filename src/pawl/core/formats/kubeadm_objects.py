@@ -4,7 +4,7 @@ kubeadm replaces whole objects, and so deletes the operator's changes (kubernete
 pawl instead applies the difference between the output of the old and the new kubeadm.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from copy import deepcopy
 
 from pawl.core.formats import chart_diffs
@@ -75,12 +75,20 @@ def needed_bindings(source: Minor, target: Minor, *, for_new_machines: bool) -> 
 
 def closest(outputs: Sequence[Objects], live: Objects) -> Objects:
     """Return the output of the kubeadm that most likely wrote the live objects, or the first of
-    several. No object records that version, and a manual upgrade may have skipped an add-on."""
+    several. No object records that version, and a manual upgrade may have skipped an add-on.
+    The last output is the new kubeadm's."""
 
-    def distance(output: Objects) -> int:
-        return sum(len(object_diff(output.get(name), found)) for name, found in live.items())
+    def distance(output: Objects, names: Iterable[str]) -> int:
+        return sum(len(object_diff(output.get(name), live[name])) for name in names)
 
-    return min(outputs, key=distance)
+    best = min(outputs, key=lambda output: distance(output, live))
+    if best is not outputs[-1]:
+        return best
+    # An interrupted upgrade has written only some objects. The others still need its changes.
+    return {
+        name: min(reversed(outputs), key=lambda output: distance(output, [name])).get(name)
+        for name in live
+    }
 
 
 def upgraded(subject: str, base: Json | None, live: Json, new: Json) -> tuple[Json, list[str]]:

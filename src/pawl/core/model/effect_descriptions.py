@@ -85,6 +85,7 @@ DESCRIPTIONS = {
     "replace-proxies": "replacing the kube-proxy pods on {}",
     "restart": "restarting {}",
     "restore-cri-socket": "restoring the CRI socket setting on {}",
+    "restore-kubelet-files": "checking the kubelet's files on {}",
     "restore-group": "restoring the settings of group {}",
     "restore-scale-down": "restoring the autoscaler setting of {}",
     "retire-machine": "terminating machine {}",

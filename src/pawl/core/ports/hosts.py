@@ -247,6 +247,15 @@ class Kubeadm(Protocol):
         """Compare the live objects with the result of an update."""
         ...
 
+    async def restore_kubelet_files(self, host: str, epoch: int) -> bool:
+        """Restore the kubelet's configuration if pawl 0.6 left it as kubeadm had rewritten it, and
+        return whether it changed. `upgrade` does this too. Nothing restarts.
+
+        Raises:
+            StepFailed: A setting may be lost, and the host has no copy of it.
+        """
+        ...
+
     async def restore_cri_socket(self, host: str, node: str, epoch: int) -> None:
         """Copy the CRI socket from the host's instance-config.yaml, if it exists, to the kubelet
         flag and the Node annotation that an older kubeadm uses. Nothing restarts."""

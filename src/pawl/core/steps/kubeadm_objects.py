@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from pawl.core.engine import gate
 from pawl.core.engine.context import Context
 from pawl.core.formats import kubeadm_objects
-from pawl.core.model.actions import SyncKubeadmConfig
+from pawl.core.model.actions import MigrateKubeletConfig, SyncKubeadmConfig, UpgradeNode
 from pawl.core.model.changes import ObjectUpdate
 from pawl.core.model.errors import StepFailed, Temporary, Unreachable
 from pawl.core.model.plan import Step
@@ -51,10 +51,11 @@ async def restore_overwritten(ctx: Context, step: Step, configured: str) -> bool
 
 
 async def restore_during_abort(ctx: Context, step: Step) -> list[str]:
-    """Call `restore_overwritten`, and return a note if there is anything to report."""
+    """Restore what pawl 0.6 let kubeadm overwrite in this step, and return notes about it."""
+    notes = await _restore_kubelet_files(ctx, step)
     try:
         if await restore_overwritten(ctx, step, ctx.state.kubeadm_version):
-            return ["Restored the objects that kubeadm had overwritten."]
+            notes.append("Restored the objects that kubeadm had overwritten.")
     except Unreachable:
         if (host := ctx.state.host(step.action.host)) and host.reachable:
             raise
@@ -62,7 +63,24 @@ async def restore_during_abort(ctx: Context, step: Step) -> list[str]:
             f"{step.action.host} is unreachable. If pawl 0.6 started this run, check whether "
             "kubeadm's ConfigMaps and RBAC rules still have your changes."
         ]
-    return []
+    return notes
+
+
+async def _restore_kubelet_files(ctx: Context, step: Step) -> list[str]:
+    action, kubeadm = step.action, ctx.ports.kubeadm
+    if not (kubeadm and isinstance(action, SyncKubeadmConfig | MigrateKubeletConfig | UpgradeNode)):
+        return []
+    name = action.on(ctx.state) if isinstance(action, UpgradeNode) else action.host
+    if not ((host := ctx.state.host(name)) and host.ssh and host.reachable):
+        return []
+    try:
+        async with ctx.effect("restore-kubelet-files", name) as epoch:
+            is_restored = await kubeadm.restore_kubelet_files(name, epoch)
+    except StepFailed as error:
+        if isinstance(error, Temporary | Unreachable):
+            raise
+        return [str(error)]  # The kubelet keeps running, so the abort can complete.
+    return [f"Restored the kubelet's configuration on {name}."] if is_restored else []
 
 
 def require_announced(ctx: Context, updates: Sequence[ObjectUpdate]) -> None:

@@ -52,7 +52,7 @@ PORTS = {
         hosts.Kubeadm,
         "upgrade write",
         "list_images pull_image restore_cri_socket set_package_minor preview differences "
-        "overwritten",
+        "overwritten restore_kubelet_files",
     ),
     "driver": (
         groups.GroupDriver,

@@ -31,17 +31,17 @@ _ENDPOINT = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint"
 
 def cri_socket(live: Files) -> str:
     """Return the socket that the kubelet gets from these files, or "" if they have none."""
-    return _socket_flag(live) or _socket_field(live[KUBELET_CONFIG])
+    return socket_flag(live) or socket_field(live[KUBELET_CONFIG])
 
 
 def has_instance_socket(files: Files) -> bool:
     """Return whether kubeadm finds the CRI socket on the host, without the Node's annotation."""
-    return bool(_socket_field(files[INSTANCE_CONFIG]))
+    return bool(socket_field(files[INSTANCE_CONFIG]))
 
 
 def local_endpoint(manifest: str | None) -> dict[str, Any] | None:
     """Return the `localAPIEndpoint` that kubeadm has recorded in the API server's manifest."""
-    annotations = _settings(manifest).get("metadata", {}).get("annotations") or {}
+    annotations = settings(manifest).get("metadata", {}).get("annotations") or {}
     try:
         url = urlsplit(f"//{annotations[_ENDPOINT]}")
         return {"advertiseAddress": url.hostname, "bindPort": url.port}
@@ -62,7 +62,7 @@ def upgraded(live: Files, rendered: Mapping[str, str], version: str) -> dict[str
         files[kubeadm_flags.FILE] = kubeadm_flags.without_removed_flags(arguments, version)
     if instance := rendered.get("instance-config.yaml"):
         files[INSTANCE_CONFIG] = files[INSTANCE_CONFIG] or instance
-        files |= _without_socket_flag(files, _socket_field(instance))
+        files |= _without_socket_flag(files, socket_field(instance))
     if (kubeconfig := files.get(KUBECONFIG)) and "kubelet.conf" in rendered:
         # admin.conf has the controlPlaneEndpoint. Any other server is the operator's choice.
         shared, local = (rendered[name].split()[-1] for name in ("admin.conf", "kubelet.conf"))
@@ -78,26 +78,26 @@ def _without_socket_flag(files: Files, socket: str) -> dict[str, str]:
     which a later kubeadm would copy to it.
     """
     config, arguments = files[KUBELET_CONFIG] or "", files[kubeadm_flags.FILE] or ""
-    is_agreed = _socket_field(files[INSTANCE_CONFIG]) == socket
-    if not (_socket_flag(files) and _settings(config) and is_agreed):
+    is_agreed = socket_field(files[INSTANCE_CONFIG]) == socket
+    if not (socket_flag(files) and settings(config) and is_agreed):
         return {}
     return {
-        KUBELET_CONFIG: _with_socket(config, socket),
+        KUBELET_CONFIG: with_socket(config, socket),
         kubeadm_flags.FILE: kubeadm_flags.without_flag(arguments, SOCKET_FLAG),
     }
 
 
-def _socket_flag(files: Files) -> str:
+def socket_flag(files: Files) -> str:
     found = re.findall(r"^\s*KUBELET_KUBEADM_ARGS=(.*)", files[kubeadm_flags.FILE] or "", re.M)
     words = re.sub(r'\\?"', "", " ".join(found)).split()
     return flags.value_of(flags.normalize(words), SOCKET_FLAG) or ""
 
 
-def _socket_field(text: str | None) -> str:
-    return str(_settings(text).get(SOCKET_FIELD) or "")
+def socket_field(text: str | None) -> str:
+    return str(settings(text).get(SOCKET_FIELD) or "")
 
 
-def _settings(text: str | None) -> dict[str, Any]:
+def settings(text: str | None) -> dict[str, Any]:
     """Return the content of a YAML file, or nothing if it is not valid."""
     try:
         return values.first_mapping((text or "").encode())
@@ -105,13 +105,13 @@ def _settings(text: str | None) -> dict[str, Any]:
         return {}
 
 
-def _with_socket(config: str, socket: str) -> str:
-    if _socket_field(config) == socket:
+def with_socket(config: str, socket: str) -> str:
+    if socket_field(config) == socket:
         return config
     line = f"{SOCKET_FIELD}: {socket}"
     edited, count = re.subn(rf"^{SOCKET_FIELD}:.*", lambda _: line, config, flags=re.MULTILINE)
     if not count:
         edited = f"{config.rstrip()}\n{line}\n"
-    expected = _settings(config) | {SOCKET_FIELD: socket}
+    expected = settings(config) | {SOCKET_FIELD: socket}
     # The file can also be JSON, or YAML in a style that a new line would break.
-    return edited if _settings(edited) == expected else f"{json.dumps(expected, indent=2)}\n"
+    return edited if settings(edited) == expected else f"{json.dumps(expected, indent=2)}\n"

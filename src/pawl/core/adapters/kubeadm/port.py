@@ -10,15 +10,23 @@ from pawl.core.adapters.hosts.ssh import SshHosts
 from pawl.core.adapters.kube import kubeadm_config
 from pawl.core.adapters.kube.client import KubeClient, KubeRefused
 from pawl.core.adapters.kube.port import ApiKube
-from pawl.core.adapters.kubeadm import cluster, commands, kubelet_files, objects, rendering
+from pawl.core.adapters.kubeadm import (
+    cluster,
+    commands,
+    kubelet_files,
+    leftovers,
+    objects,
+    rendering,
+)
 from pawl.core.adapters.kubeadm.preview import Preview
 from pawl.core.formats import package_sources
 from pawl.core.formats.diffs import Json
 from pawl.core.model.actions import StageImages, SyncKubeadmConfig
 from pawl.core.model.changes import ObjectUpdate, UnannouncedChange
+from pawl.core.model.errors import StepFailed
 from pawl.core.model.facts import kubeadm_flags
 from pawl.core.model.plan import Plan, Step
-from pawl.core.model.settings.layout import LayoutConfig
+from pawl.core.model.settings.layout import KUBELET_CONFIG, LayoutConfig
 from pawl.core.model.settings.policy import TimeoutConfig
 from pawl.core.model.version import Minor
 from pawl.core.model.version_table import KUBEADM_INSTANCE_CONFIG_SINCE, KUBEADM_LOCAL_KUBELET_SINCE
@@ -59,6 +67,8 @@ class LiveKubeadm:
         epoch: int,
         update: ObjectUpdate | None = None,
     ) -> None:
+        if part in ("node", "apply"):
+            await self.restore_kubelet_files(host, epoch)
         if part == "node":
             await self._upgrade_node(host, release, epoch)
         elif update:
@@ -75,6 +85,23 @@ class LiveKubeadm:
         # The API server's defaults are not known for an object that the update has created.
         existing = {name: each for name, each in update.after.items() if update.before.get(name)}
         return await objects.differences(self._client, existing)
+
+    async def restore_kubelet_files(self, host: str, epoch: int) -> bool:
+        paths = f"{self._layout.epoch_file}.kubeadm.log", KUBELET_CONFIG, kubeadm_flags.FILE
+        argv = ["/bin/sh", "-c", leftovers.SCRIPT, "sh", *paths, self._layout.unit_of("kubelet")]
+        if not (found := leftovers.parse(await self._hosts.query(host, argv))):
+            return False
+        live = {path: await self._hosts.read_file(host, path) for path in kubelet_files.PATHS}
+        backup = await self._hosts.read_file(host, found.backup)
+        before, after = live[KUBELET_CONFIG], leftovers.original_config(found, live, backup)
+        if after and after != before:
+            await self._hosts.write_file(host, KUBELET_CONFIG, before, after, epoch)
+        if loss := leftovers.possible_loss(found, live | {KUBELET_CONFIG: after}, backup):
+            raise StepFailed(
+                f"On {host}, an interrupted run of pawl 0.6 may have removed {loss}. Do that "
+                "before this kubelet restarts."
+            )
+        return after != before
 
     async def restore_cri_socket(self, host: str, node: str, epoch: int) -> None:
         instance = await self._hosts.read_file(host, kubeadm_flags.INSTANCE_CONFIG) or ""

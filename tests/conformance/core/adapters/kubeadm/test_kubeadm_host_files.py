@@ -170,6 +170,33 @@ async def test_migrations_are_those_of_kubeadm_upgrade_node(
     assert kubeconfig.read_text() == original.replace(api.url, expected["server"])
 
 
+async def test_config_that_pawl_0_6_left_to_kubeadm_is_restored(node: Node) -> None:
+    release, config = await node.stage(NEW), on_host(node, KUBELET_CONFIG)
+    script = '"$1" upgrade node --skip-phases=preflight,control-plane,addon >"$2" 2>&1'
+    paths = f"{node.directory}/opt/kubelet/{NEW}/kubeadm", f"{node.directory}/var/epoch.kubeadm.log"
+
+    async def interrupt(text: str, flags: str) -> None:
+        await prepare(node, text, flags)
+        await node.hosts.run(HOST, ["sh", "-c", script, "sh", *paths], seconds=600)
+        assert "batch jobs" not in config.read_text()
+
+    await interrupt(CONFIG, f"--v=2 {SOCKET_FLAG}")
+    await node.kubeadm.upgrade(HOST, "node", release, 1)  # a resume
+    assert config.read_text() == CONFIG + SOCKET_LINE
+
+    await interrupt(CONFIG + SOCKET_LINE, "--v=2")
+    damaged = config.read_text()
+    assert SOCKET not in damaged
+    assert await node.kubeadm.restore_kubelet_files(HOST, 1)  # an abort
+    assert config.read_text() == CONFIG + SOCKET_LINE
+    assert not await node.kubeadm.restore_kubelet_files(HOST, 1)
+
+    config.write_text(edited := f"{damaged}podPidsLimit: 7\n")
+    with pytest.raises(StepFailed, match="may have removed the CRI socket"):
+        await node.kubeadm.upgrade(HOST, "node", release, 1)
+    assert config.read_text() == edited
+
+
 async def test_file_that_changes_after_it_was_read_is_not_overwritten(node: Node) -> None:
     await prepare(node, CONFIG, f"--v=2 {SOCKET_FLAG}")
     real = node.directory / "kubeadm"

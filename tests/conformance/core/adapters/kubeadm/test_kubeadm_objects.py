@@ -90,13 +90,18 @@ async def upgrade_as_announced(node: Node, *versions: str) -> dict[str, tuple[st
     return {name: fields for update in updates for name, fields in update.conflicts.items()}
 
 
-async def roll_back(node: Node, version: str, saved: dict[str, Json]) -> None:
+async def rollback_updates(node: Node, version: str, saved: dict[str, Json]) -> list[ObjectUpdate]:
     actions: list[Any] = [SyncKubeadmConfig(target=version)]
     for workload in (KUBE_PROXY, COREDNS):
         container = main_container(saved[workload])
         images = ((container["name"], container["image"]),)
         actions.append(SetAddOnImages(workload=workload, images=images))
-    for update in await node.preview(version, *actions):
+    plan = msgspec.structs.replace(node.plan(version, *actions), kind="rollback")
+    return await node.kubeadm.preview(plan, plan.steps, [HOST])
+
+
+async def roll_back(node: Node, version: str, saved: dict[str, Json]) -> None:
+    for update in await rollback_updates(node, version, saved):
         await node.kubeadm.write(update)
 
 
@@ -322,7 +327,7 @@ def drop_connection_after_each_write(node: Node, writes: list[str]) -> None:
 
 @pytest.mark.conda
 async def test_no_edit_is_lost_after_any_write_of_an_upgrade(node: Node) -> None:
-    """An abort leaves the state after the last write, and a resumed run continues from it."""
+    """An abort leaves the state after the last write, and a resume or a rollback starts there."""
     old, new = PREBUILT
     kubelet = node.directory / "lib/kubelet"
     config, socket = "# Edited.\nkind: KubeletConfiguration\nmaxPods: 9\n", "unix:///run/a.sock"
@@ -353,6 +358,13 @@ async def test_no_edit_is_lost_after_any_write_of_an_upgrade(node: Node) -> None
         except Unreachable:
             for name, found in (await snapshot(node)).items():
                 assert found in (before.get(name), upgraded[name]), (name, writes)
+            # These two calls are all that an abort does to kubeadm's objects and files.
+            assert await node.kubeadm.overwritten(node.plan(new), HOST, new) is None
+            assert not await node.kubeadm.restore_kubelet_files(HOST, 1)
+            for update in await rollback_updates(node, old, before):
+                for name, found in update.after.items():
+                    diff = object_diff(before.get(name, found), found)
+                    assert all("minReadySeconds" in line for line in diff), (name, writes)
             now = files()
             assert now["config.yaml"].startswith(config)
             assert "-v=4" in now["kubeadm-flags.env"]
