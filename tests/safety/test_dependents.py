@@ -158,6 +158,23 @@ def test_successor_needs_each_flag_that_its_version_accepts(
     assert [each.subject for each in found] == [f"kube-apiserver {old.split('=')[0]}"] * is_lost
 
 
+@pytest.mark.parametrize(
+    ("flag", "is_lost"),
+    [
+        ("--emulated-version=1.33", False),
+        ("--coordinated-leadership-retry-period=2s", False),
+        ("--feature-gates=EnvFiles=true", False),
+        ("--encryption-provider-config=/a", True),
+    ],
+)
+def test_rollback_needs_only_the_operators_flags_that_the_old_version_knows(
+    flag: str, is_lost: bool
+) -> None:
+    upgraded = server(flag, number=1, version="1.34.3")
+    found = dependents.flags_missing_from_successor(upgraded, server("--v=2"), kubeadm=False)
+    assert len([*found]) == is_lost
+
+
 def test_kubeadm_must_generate_each_flag_and_may_change_its_own() -> None:
     old = server("--allow-privileged=true", "--audit-log-path=/a", "--token-auth-file=/secret")
     config = KubeadmConfig(extra_args={"kube-apiserver": ("--audit-log-path=/a",)})
