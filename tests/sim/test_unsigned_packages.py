@@ -36,6 +36,7 @@ async def test_rollback_to_unsigned_packages_continues_after_a_waiver(
     rollback = f"rollback --to {OLD}"
     assert await drill.pawl(rollback) == exit_codes.REFUSED
     assert "no signed repository index lists them" in drill.out
+    assert "--only nodes" not in drill.out
     (waiver,) = re.findall(r"pawl (check waive PAWL-H046 .*)", drill.out)
     assert await drill.pawl(waiver) == 0
     assert await drill.pawl(rollback) == 0

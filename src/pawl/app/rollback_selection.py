@@ -194,16 +194,20 @@ async def select_rollback(
         )
     except Refused as refused:
         explained = with_diagnosis(refused, state, manual_repair.instructions(state, target))
-        others = _after_refusal(alternatives, state)
+        others = _after_refusal(alternatives, state, refused)
         raise Refused([*explained.reasons, *map(str, others)], refused.blockers) from None
     return replace(selection, plan=plan)
 
 
-def _after_refusal(alternatives: Sequence[Alternative], state: ClusterState) -> list[Alternative]:
+def _after_refusal(
+    alternatives: Sequence[Alternative], state: ClusterState, refused: Refused
+) -> list[Alternative]:
     """Return the alternatives that may avoid a refusal. A downgrade of etcd only adds steps, and no
     change of the control plane helps while it is down for another reason than its version."""
     has_other_cause = any(c.is_outage and c.version == "is-not" for c in diagnose(state))
     found = [each for each in alternatives if each.purpose != _ETCD_TOO]
+    if any(blocker.code == Code.PACKAGE_UNVERIFIED for blocker in refused.blockers):
+        found = [each for each in found if each.request.only != ("nodes",)]  # They need these too.
     return [each for each in found if each.request.only == ("nodes",) or not has_other_cause]
 
 
