@@ -108,25 +108,35 @@ def clocks(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check(Exempt.CAN_WAIT)
-def reboots(facts: Facts) -> Iterator[Finding]:
-    """Report pending reboots. They block the plan if another program may perform them."""
+def automatic_reboots(state: ClusterState) -> dict[str, Finding]:
+    """Return the hosts that another program may reboot, each with the blocker that applies while
+    its reboot is pending."""
     daemons = {
         node: f"the DaemonSet {w.namespace}/{w.name}"
-        for w in facts.state.workloads
+        for w in state.workloads
         if w.kind == "DaemonSet" and _REBOOT_DAEMON.search(w.name)
         for node in w.nodes
     }
-    daemons |= {n.host: daemons[n.name] for n in facts.state.nodes if n.name in daemons}
+    daemons |= {n.host: daemons[n.name] for n in state.nodes if n.name in daemons}
+    return {
+        host.name: finding(
+            Code.REBOOT_PENDING,
+            f"host {host.name}",
+            f"has a pending reboot, which {daemon} can start while pawl has stopped another host.",
+        )
+        for host in state.hosts
+        if (daemon := "its automatic updates" if host.reboots_itself else daemons.get(host.name))
+    }
+
+
+@check(Exempt.CAN_WAIT)
+def reboots(facts: Facts) -> Iterator[Finding]:
+    """Report pending reboots. They block the plan if another program may perform them."""
+    blockers = automatic_reboots(facts.state)
     for host in (h for h in facts.state.hosts if h.awaits_reboot):
         subject = f"host {host.name}"
-        if daemon := "its automatic updates" if host.reboots_itself else daemons.get(host.name):
-            yield finding(
-                Code.REBOOT_PENDING,
-                subject,
-                f"has a pending reboot, which {daemon} can start while pawl has stopped another "
-                "host.",
-            )
+        if host.name in blockers:
+            yield blockers[host.name]
         elif (facts.target.reboot or facts.config.policy.reboot) == "never":
             remedy = "To reboot it during the run, add `--reboot if-required`."
             yield finding(Code.REBOOT_PENDING, subject, "has a pending reboot.", remedy, warn=True)
