@@ -2,10 +2,13 @@
 
 import pytest
 
+from pawl.app.operator_commands import approve
+from pawl.app.planning import own_plans
 from pawl.app.planning.goal import Goal
 from pawl.app.planning.plan import plan
 from pawl.app.planning.template_preview import with_version_files
 from pawl.app.reporting.report import report_on
+from pawl.app.runs.execution import execute_plan
 from pawl.core.model.errors import Refused
 from pawl.core.model.facts.groups import GroupProblem
 from pawl.simulator.cluster import SimCluster
@@ -29,6 +32,9 @@ class UnsafeModule:
 
     def version_file(self, *_: str) -> str | None:
         return self.file
+
+    def keep_files(self) -> None:
+        self.file = None
 
     def stored_version(self, _: str) -> str:
         return self.stored
@@ -93,6 +99,20 @@ async def test_unannounced_edit_is_left_to_the_operator(
     assert not any(m.outdated for m in (await session.groups["default"].describe()).machines)
     module.file = None  # The operator has set the version.
     assert (await run_plan(cluster, upgrade, session=session)).outcome == "done"
+
+
+@pytest.mark.parametrize("commit", ["abc123", ""])
+@virtual
+async def test_plan_of_a_merge_needs_no_edit_in_a_plain_run(commit: str) -> None:
+    cluster = grouped("worker", workers=2)
+    session = cluster.session()
+    session.templates = UnsafeModule()
+    upgrade = build_plan(cluster, target_for("worker"))
+    own_plans.remember(session, upgrade)
+    session.journal.save_plan(upgrade)
+    approve(session, upgrade, by="test", commit=commit)
+    ended = await execute_plan(session, upgrade, RUN)
+    assert ended.done == bool(commit)
 
 
 @virtual

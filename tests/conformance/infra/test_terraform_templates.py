@@ -120,6 +120,7 @@ async def test_run_repeats_the_previewed_plans_once(module: Module, tmp_path: Pa
 async def test_merged_file_is_not_changed_for_an_intermediate_version(module: Module) -> None:
     driver, templates, _ = module.connect(module.group())
     templates.use_merged_files()
+    assert await templates.pending_changes() == []
     await driver.publish("3.5.40", checkpoint)
     driver, templates, _ = module.connect(module.group())
     templates.select("etcd", "3.5.40")

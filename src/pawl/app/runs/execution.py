@@ -22,10 +22,10 @@ from pawl.app.runs.selection import require_same_cluster
 from pawl.core.engine.concurrent import first_exception, with_background_task
 from pawl.core.engine.effects import EffectHook
 from pawl.core.engine.identity import holder_identity, known_dead
-from pawl.core.engine.run_journal import close_run, read_run_state
+from pawl.core.engine.run_journal import APPROVALS, close_run, read_run_state
 from pawl.core.engine.runner import Runner, StopRequest
 from pawl.core.model.errors import PawlError
-from pawl.core.model.events import RunEnded
+from pawl.core.model.events import Approved, RunEnded, of_type
 from pawl.core.model.plan import Plan
 from pawl.core.model.run_state import ENDED, WAITING
 from pawl.core.planning.rollback.advice import control_plane_rollback
@@ -116,6 +116,9 @@ async def execute_plan(
         Refused: The plan could not be verified.
     """
     require_same_cluster(plan, cluster.config.cluster)
+    approvals = of_type(cluster.journal.events(APPROVALS), Approved)
+    if any(e.commit and e.digest == plan.digest for e in approvals) and cluster.templates:
+        cluster.templates.keep_files()  # `pawl run` can resume the run of `pawl gitops apply`.
     aborting = bool(read_run_state(cluster.journal, run).aborted)
     plan = await verified_plan(cluster, plan, progress, aborting=aborting)
     if plan.origin is not None and not aborting:

@@ -40,6 +40,10 @@ class Templates(Protocol):
         """Leave the variables files and the final apply to `pawl gitops apply`."""
         ...
 
+    def keep_files(self) -> None:
+        """Leave the variables files unchanged, because they belong to a merged commit."""
+        ...
+
     async def pending_changes(self) -> Sequence[str]:
         """Return one sentence for each root module whose untargeted plan fails or has changes."""
         ...

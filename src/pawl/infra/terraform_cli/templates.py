@@ -36,6 +36,7 @@ class TerraformTemplates:
     ) -> None:
         self._config, self._directory = config, directory
         self._modules, self._drivers = modules, drivers
+        self._has_final_apply = False
 
     def select(self, group: str, version: str) -> None:
         for module in self._modules:
@@ -46,12 +47,16 @@ class TerraformTemplates:
             module.reverted[group] = version
 
     def use_merged_files(self) -> None:
+        self.keep_files()
+        self._has_final_apply = True
+
+    def keep_files(self) -> None:
         for module in self._modules:
             module.is_merged = True
 
     async def pending_changes(self) -> Sequence[str]:
         found = []
-        for module in (m for m in self._modules if not m.is_merged):
+        for module in () if self._has_final_apply else self._modules:
             command = f"`{module.reader.name} plan` in {module.reader.directory}"
             try:
                 plan = module.with_machines(await module.reader.plan(save=False))
