@@ -232,6 +232,7 @@ def test_member_without_a_host_and_host_without_a_member_are_unread() -> None:
     ]
     assert [each.source for each in unread] == ["etcd member h1", "etcd member 9", "etcd at h2"]
     assert "etcdctl member remove 8" in unread[0].why
+    assert "another member with this name is running" in unread[0].why
     assert "add the host to pawl.yaml" in unread[1].why
 
 

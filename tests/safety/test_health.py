@@ -256,12 +256,29 @@ def in_group(host: str) -> Edit:
         ("etcd-1", [edit(edits.etcd_down, "etcd-1")], False),
         ("etcd-1", [edit(edits.member, "etcd-1", endpoint="closed", healthy=False)], False),
         ("etcd-1", [edit(lose_members, "etcd-1")], True),
+        ("cp-1", [installed("etcd", state="failed")], False),
+        ("etcd-1", [edit(edits.installed, "etcd-1", API, state="failed")], False),
+        (
+            "cp-1",
+            [silent(API), CHECK_FAILS, checks(etcd=False), edit(replace, etcd_access=False)],
+            False,
+        ),
     ],
 )
 def test_machine_is_down_only_by_its_own_fault(
     host: str, changes: list[Edit], expected: bool
 ) -> None:
     assert outages.is_machine_down(edited(cluster(), in_group(host), *changes), host) is expected
+
+
+@pytest.mark.parametrize(("numbers", "expected"), [((1,), True), ((1, 2, 3), False)])
+def test_stacked_machine_with_a_silent_member_is_down_only_if_the_others_have_a_quorum(
+    numbers: tuple[int, ...], expected: bool
+) -> None:
+    local = installed(API, flags=("--etcd-servers=https://127.0.0.1:2379",))
+    changes = (silent("etcd", *numbers), silent(API, *numbers), CHECK_FAILS)
+    state = edited(STACKED, in_group("cp-1"), local, *changes)
+    assert outages.is_machine_down(state, "cp-1") is expected
 
 
 def each(change: object, *numbers: int, **fields: object) -> list[Edit]:
