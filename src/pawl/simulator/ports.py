@@ -283,6 +283,9 @@ class SimArtifacts(SimPort):
             ArtifactFile(name=name, path=Path("/nowhere", name), sha256=sha256, size=1)
             for name, sha256 in world.release(component, str(version), architecture).items()
         )
+        is_unsigned = component in world.unsigned_packages
+        if is_unsigned:
+            files += (ArtifactFile(name=f"{component}.deb", path=Path(), sha256="a", size=1),)
         at = version if isinstance(version, Version) else Version.parse(version)
         return Artifact(
             component=component,
@@ -290,6 +293,7 @@ class SimArtifacts(SimPort):
             files=files,
             source="simulated",
             verified_by="the simulator",
+            needs_host_key=is_unsigned,
         )
 
     async def local_versions(self, component: str) -> tuple[Version, ...]:

@@ -114,6 +114,8 @@ class WorldState(ABC):
     version, architecture or "" for any)."""
     manifests: list[dict[str, Any]] = field(default_factory=list)
     """The API objects that the rollback readiness checks read."""
+    unsigned_packages: set[str] = field(default_factory=set)
+    """The components whose releases include a package without a signature."""
     bad_checksums: set[tuple[str, str]] = field(default_factory=set)
     lost_images: set[tuple[str, str, str]] = field(default_factory=set)
     """The (host, component, version) entries whose image was removed or replaced after staging."""
