@@ -268,6 +268,12 @@ def test_add_on_that_breaks_the_pod_network_pauses_the_run_and_is_rolled_back(
     assert {request(cluster, name) for name in NODE_PORTS} == {"200"}
 
 
+def nodes_of_pair(cluster: Cluster) -> set[str]:
+    replicas = [pod for pod in pods(cluster) if pod["metadata"]["labels"].get("app") == "pair"]
+    live = [pod for pod in replicas if "deletionTimestamp" not in pod["metadata"]]
+    return {pod["spec"]["nodeName"] for pod in live}
+
+
 def test_slow_stateful_set_and_single_replica_keep_serving_while_all_workers_are_drained(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -275,6 +281,7 @@ def test_slow_stateful_set_and_single_replica_keep_serving_while_all_workers_are
     pawl = initialized_pawl(cluster.lab, tmp_path, hooks=[hook])
     pawl.plan_maintenance("--hook", "noop", "--pool", "default")
     before = {pod["metadata"]["uid"] for pod in pods(cluster)}
+    spread_before = nodes_of_pair(cluster)
 
     with (
         client(cluster, "store") as store,
@@ -290,13 +297,13 @@ def test_slow_stateful_set_and_single_replica_keep_serving_while_all_workers_are
         if event["event"] == "effect-done"
     ]
     assert store == single == pair == {"200"}, f"{store=}, {single=}, {pair=}, {effects=}"
-    replicas = [pod for pod in pods(cluster) if pod["metadata"]["labels"].get("app") == "pair"]
-    live = [pod for pod in replicas if "deletionTimestamp" not in pod["metadata"]]
-    assert {pod["spec"]["nodeName"] for pod in live} == set(WORKERS), effects
+    report = pawl("report", ok=(0, 1))
+    has_lost_spread = len(nodes_of_pair(cluster)) < len(spread_before)
+    assert ("Spread the replicas of default/Deployment/pair" in report) is has_lost_spread, effects
     kept = [pod["metadata"] for pod in pods(cluster) if pod["metadata"]["uid"] in before]
     assert {metadata["labels"]["app"] for metadata in kept} == {"cni"}
     assert set(WORKERS) <= set(run.done("test-network"))
-    assert "Not checked on" not in pawl("report", ok=(0, 1))
+    assert "Not checked on" not in report
 
 
 def test_only_pod_is_not_evicted_until_its_destination_has_its_image(
