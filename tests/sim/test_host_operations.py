@@ -130,7 +130,8 @@ def test_every_fenced_port_method_is_listed_or_changes_only_records() -> None:
     fenced = {name for name, method in methods.items() if "epoch" in signature(method).parameters}
     records = {"claim", "postpone_recovery", "watch_cordon", "write_note"}
     records |= {"record_plan", "record_kubelet"}
-    assert fenced - vars(_Recorder).keys() == {*records, "recover"}  # A note covers recoveries.
+    recoveries = {"recover", "restore_kubelet_files"}  # A note of the list covers them.
+    assert fenced - vars(_Recorder).keys() == records | recoveries
 
 
 def test_maintenance_lists_hooks_the_runtime_and_the_reboot() -> None:
