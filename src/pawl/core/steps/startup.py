@@ -28,7 +28,7 @@ async def require_restartable(
 
     Raises:
         StepFailed: With every blocker.
-        Interrupted: Another control plane host may reboot by itself, and the run was paused.
+        Interrupted: Another control plane host may reboot automatically, and the run was paused.
     """
     gate.enforce(ctx, await _peers_stay_up(ctx, names))
     state = ctx.state

@@ -1,7 +1,6 @@
 """The certificates that `kubeadm certs renew` can renew on a control plane node."""
 
 import posixpath
-import shlex
 
 from msgspec.structs import replace
 
@@ -60,7 +59,7 @@ def directory(name: str, state: ClusterState) -> str:
 def kubeadm_command(subcommand: str, name: str, state: ClusterState) -> str:
     """Return the `kubeadm certs` command that an operator runs on a host."""
     found = directory(name, state)
-    option = "" if found == DEFAULT_DIRECTORY else f" --cert-dir={shlex.quote(found)}"
+    option = "" if found == DEFAULT_DIRECTORY else command(t" --cert-dir={found}")
     return command(t"sudo kubeadm certs {subcommand:raw}{option:raw}")
 
 

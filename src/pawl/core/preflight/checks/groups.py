@@ -234,7 +234,7 @@ def templates(facts: Facts) -> Iterator[Finding]:
 
 
 def _may_launch_new_minor(facts: Facts, group: Group) -> bool:
-    """Return whether a group launches machines by itself, from a template of an unknown version,
+    """Return whether a group launches machines automatically from a template of an unknown version,
     while the cluster is not ready for the target's minor version."""
     state = facts.state
     launches = group.surges or not all(m.keeps_name for m in group.machines)
